@@ -1,4 +1,4 @@
-//! What the agent has found damaged or lost on its disk. The heartbeat reports it in events and in conditions of the Node.
+//! What the agent has found damaged, lost or hanging. The heartbeat reports it in events and in conditions of the Node.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::{Path, PathBuf};
@@ -8,7 +8,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::NodeCondition;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use keelson_files::damage::{Failure, examine};
-use keelson_objects::storage::damage::{IMAGES_DAMAGED, RUNTIME_RESET_FILE, VOLUMES_LOST};
+use keelson_objects::storage::damage::{IMAGES_DAMAGED, PODS_STALLED, RUNTIME_RESET_FILE, VOLUMES_LOST};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -34,6 +34,8 @@ struct State {
     /// The images that cannot be repaired from what is on the node, and when each was last asked for.
     images: BTreeMap<String, Instant>,
     volumes: BTreeSet<String>,
+    /// The shims and volumes that do not respond, each with its pod.
+    stalled: BTreeSet<String>,
     /// A directory in which a write has failed for a fault of the disk.
     unwritable: Option<PathBuf>,
 }
@@ -80,6 +82,20 @@ impl Damage {
             *volumes = names;
             self.changed.notify_one();
         }
+    }
+
+    /// `pod` is a namespace and a name.
+    pub fn set_stalled(&self, pod: (&str, &str), what: &str, is_stalled: bool) {
+        let (stalled, entry) = (&mut self.state.lock().stalled, format!("{what}{}", of_pod(pod)));
+        let has_changed = if is_stalled { stalled.insert(entry) } else { stalled.remove(&entry) };
+        if has_changed {
+            self.changed.notify_one();
+        }
+    }
+
+    /// The pod has ended, and waits for nothing any more.
+    pub fn forget_pod(&self, pod: (&str, &str)) {
+        self.state.lock().stalled.retain(|entry| !entry.ends_with(&of_pod(pod)));
     }
 
     /// A file system that has met an error makes itself read-only, or shuts down.
@@ -131,9 +147,10 @@ impl Damage {
         state.images.retain(|_, wanted| wanted.elapsed() < IMAGE_WANTED);
         metrics::UNUSABLE.set(&["image"], state.images.len() as f64);
         metrics::UNUSABLE.set(&["volume"], state.volumes.len() as f64);
-        let all: [(&str, &str, Vec<&String>); 2] = [
+        let all: [(&str, &str, Vec<&String>); 3] = [
             (IMAGES_DAMAGED, "these images are damaged and could not be pulled", state.images.keys().collect()),
             (VOLUMES_LOST, "the directories of these PersistentVolumes are gone", state.volumes.iter().collect()),
+            (PODS_STALLED, "these do not respond", state.stalled.iter().collect()),
         ];
         let condition = |(kind, what, names): (&str, &str, Vec<&String>)| {
             let known = previous.iter().find(|condition| condition.type_ == kind);
@@ -163,6 +180,10 @@ pub fn read_json<T: serde::de::DeserializeOwned>(path: &Path) -> Result<Option<T
         Err(error) if matches!(error.kind(), NotFound | NotADirectory) => Ok(None),
         text => Ok(Some(serde_json::from_slice(&text?)?)),
     })
+}
+
+fn of_pod((namespace, name): (&str, &str)) -> String {
+    format!(" of pod {namespace}/{name}")
 }
 
 fn is_of_the_disk(error: &std::io::Error) -> bool {

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ContainerImage, Node, NodeCondition, NodeStatus};
 use keelson_client::informer::Informer;
-use keelson_objects::storage::damage::{IMAGES_DAMAGED, VOLUMES_LOST};
+use keelson_objects::storage::damage;
 use keelson_process::health::HealthCheck;
 use keelson_process::{Backoff, BoxError};
 use tokio::sync::Notify;
@@ -197,8 +197,9 @@ impl Heartbeat {
 
 /// The conditions that this agent writes.
 fn owned(all: &[NodeCondition]) -> Vec<NodeCondition> {
-    let kinds = ["MemoryPressure", "DiskPressure", "PIDPressure", "Ready", IMAGES_DAMAGED, VOLUMES_LOST];
-    kinds.iter().filter_map(|kind| all.iter().find(|condition| condition.type_ == *kind)).cloned().collect()
+    let kinds = ["MemoryPressure", "DiskPressure", "PIDPressure", "Ready"];
+    let kinds = kinds.into_iter().chain(damage::CONDITIONS.map(|(kind, _)| kind));
+    kinds.filter_map(|kind| all.iter().find(|condition| condition.type_ == kind)).cloned().collect()
 }
 
 /// The largest images first, as upstream lists them.

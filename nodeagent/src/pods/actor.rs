@@ -38,7 +38,7 @@ use crate::events::{PodEvents, Reason};
 use crate::probes::Kind;
 use crate::probes::worker::Worker;
 use crate::volumes::claimed;
-use crate::{runtime, spec};
+use crate::{runtime, spec, volumes};
 
 /// Shared with the dispatcher, who decides it.
 pub type Pending = Arc<Mutex<Option<Reason>>>;
@@ -148,6 +148,10 @@ impl Role for PodActor {
         });
         // Now, so that it goes to the disk with the start time and needs no synced write of its own.
         self.memory.durable.resources.get_or_insert_with(|| allocation::whole(&self.pod));
+        // Earlier releases kept the volumes, the shared memory and the cgroup of a pod that had ended.
+        if self.memory.durable.sandbox_released && volumes::all(&self.directory).exists() {
+            self.begin(Action::StopSandbox { id: self.sandbox.as_ref().map(|sandbox| sandbox.id.clone()) });
+        }
         self.reconcile();
         Ok(())
     }

@@ -10,6 +10,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Node, Pod};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use keelson_client::informer::{Event, Informer};
 use keelson_process::supervision::{Escalation, Spec, supervise};
 use keelson_process::{BoxError, supervised};
@@ -132,6 +133,7 @@ impl Dispatcher {
     ) -> Result<(), BoxError> {
         let (context, pods) = (self.context.clone(), self.pods.clone());
         let mut changes = pods.subscribe();
+        let mut silent_shims = context.runtime.silent_shims();
         let mut is_synced = false;
         self.make_up_for_restart().await;
         loop {
@@ -160,6 +162,7 @@ impl Dispatcher {
                     Some(event) => self.runtime_changed(event).await,
                     None => return Err("the container runtime's events ended".into()),
                 },
+                Ok(shim) = silent_shims.recv() => self.warn_of(&shim),
                 due = context.csi.due() => for uid in due {
                     self.send(&uid, Message::SourcesChanged).await;
                 },
@@ -223,7 +226,15 @@ impl Dispatcher {
         for sandbox in sandboxes {
             if !wanted.contains_key(sandbox.pod.uid.as_str()) && !self.entries.contains_key(&sandbox.pod.uid) {
                 tracing::info!(sandbox = sandbox.id, "belongs to no pod, removing");
-                self.context.runtime.remove_sandbox(&sandbox.id).await?;
+                // An actor does that, since its shim may hang.
+                let runtime::PodIdentity { namespace, name, uid } = sandbox.pod;
+                let metadata = ObjectMeta {
+                    namespace: Some(namespace),
+                    name: Some(name),
+                    uid: Some(uid),
+                    ..ObjectMeta::default()
+                };
+                self.admit(Arc::new(Pod { metadata, ..Pod::default() }), true, true, None);
             }
         }
         Ok(())
@@ -395,6 +406,12 @@ impl Dispatcher {
                     entry.link.send(Message::Resync).await;
                 }
             }
+        }
+    }
+
+    fn warn_of(&self, shim: &runtime::SilentShim) {
+        if let Some(entry) = self.entries.get(&shim.pod_uid) {
+            PodEvents::new(&self.context.recorder, &entry.newest.lock()).pod_warning("ShimNotResponding", shim.message);
         }
     }
 

@@ -21,6 +21,8 @@ use crate::spec::{self, Role};
 const API_TIMEOUT: Duration = Duration::from_secs(2);
 /// A container has this long after its signal, even if a hook took all of the grace period.
 const LAST_MOMENT: Duration = Duration::from_secs(1);
+/// How long the end of a killed container is waited for. A shim that hangs never reports it.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// `at_most` cuts each pod's grace period, in seconds.
 pub async fn end_all(runtime: &Runtime, client: &Client, root: &Path, at_most: u32) -> Result<(), BoxError> {
@@ -86,8 +88,15 @@ impl Node<'_> {
                 tracing::warn!(pod = spec::long_name(pod), container = container.name, ?outcome, "preStop hook failed");
             }
         }
-        if let Err(error) = self.runtime.stop_container(id, left().max(LAST_MOMENT)).await {
-            tracing::warn!(pod = spec::long_name(pod), container = container.name, %error, "cannot end the container");
+        let grace = left().max(LAST_MOMENT);
+        let outcome = timeout(grace + EXIT_TIMEOUT, self.runtime.stop_container(id, grace)).await;
+        if !matches!(outcome, Ok(Ok(_))) {
+            tracing::warn!(
+                pod = spec::long_name(pod),
+                container = container.name,
+                ?outcome,
+                "cannot end the container"
+            );
         }
     }
 }

@@ -77,7 +77,7 @@ pub struct Exit {
 impl Observation {
     /// The newest sandbox, running or not.
     pub fn sandbox(&self) -> Option<&Sandbox> {
-        self.sandboxes.iter().max_by_key(|sandbox| sandbox.attempt)
+        self.sandboxes.iter().max_by_key(|sandbox| (sandbox.attempt, sandbox.running))
     }
 
     /// The newest sandbox if it runs.
@@ -96,6 +96,13 @@ impl Observation {
         self.instances(name)
             .filter(|container| container.sandbox_id == sandbox.id)
             .max_by_key(|container| container.attempt)
+    }
+
+    /// Whether an instance runs although another has taken its place.
+    pub(super) fn is_second_copy(&self, instance: &Container) -> bool {
+        let is_later = |other: &Container| other.attempt > instance.attempt;
+        let is_left_behind = self.running_sandbox().is_some_and(|sandbox| sandbox.id != instance.sandbox_id);
+        instance.is_running() && (is_left_behind || self.instances(&instance.name).any(is_later))
     }
 
     /// Every instance of a container.

@@ -95,7 +95,9 @@ pub struct Plan {
 /// Decides what to do for `pod` at `now`.
 pub fn plan(pod: &Pod, seen: &Observation, memory: &Memory, now: Timestamp) -> Plan {
     let mut planner = Planner { pod, seen, memory, now, plan: Plan::default() };
-    if planner.is_ending() {
+    if let Some(copy) = seen.containers.iter().find(|instance| seen.is_second_copy(instance)) {
+        planner.kill_second_copy(copy);
+    } else if planner.is_ending() {
         planner.plan_end();
     } else if planner.is_complete() {
         planner.plan_completion();
@@ -198,6 +200,12 @@ impl<'a> Planner<'a> {
         if is_due {
             self.act(Action::StopContainer { container: container.to_owned(), id: id.to_owned(), deadline, message });
         }
+    }
+
+    /// It gets no grace period and no preStop hook: whatever it does, it does to the volumes and the address of its successor.
+    fn kill_second_copy(&mut self, copy: &observation::Container) {
+        let name = &copy.name;
+        self.stop(name, &copy.id, self.now, format!("Killing an earlier instance of container {name} that still runs"));
     }
 
     fn hold_back(&mut self, name: &str, (until, delay): (Timestamp, SignedDuration)) {

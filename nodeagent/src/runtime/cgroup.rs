@@ -168,9 +168,13 @@ impl Cgroups {
 
     /// A file of the group, from wherever its controller is.
     pub fn read(&self, group: &str, file: &str) -> Option<String> {
-        let controller = file.split('.').next()?;
+        fs::read_to_string(self.directory(group, file.split('.').next()?)?.join(file)).ok()
+    }
+
+    /// The group's directory in the hierarchy that has the controller.
+    pub fn directory(&self, group: &str, controller: &str) -> Option<PathBuf> {
         let root = if self.is_unified() { self.unified.as_deref() } else { self.hierarchy(controller) }?;
-        fs::read_to_string(root.join(group.trim_start_matches('/')).join(file)).ok()
+        Some(root.join(group.trim_start_matches('/')))
     }
 
     pub fn usage(&self, group: &str) -> Option<Usage> {

@@ -12,23 +12,23 @@ use containerd_client::types::Mount as SnapshotMount;
 use tonic::Code;
 
 use super::containerd::{failed, missing_is_fine};
+use super::error::is_inconclusive;
 use super::handlers::Handler;
 use super::image::Unpacked;
 use super::record::{ContainerRecord, Record};
 use super::sandbox::oci_failure;
+use super::shims::Need;
 use super::stop::stop_signal;
 use super::table::Row;
 use super::user_namespace::{self, Shifted};
 use super::{
-    Container, ContainerFilter, ContainerSpec, ContainerState, Error, Event, Exit, Extras, Runtime, Sandbox, blocking,
-    declared_volumes, logs, oci, random_id,
+    Container, ContainerFilter, ContainerSpec, ContainerState, Emptied, Error, Event, Exit, Extras, Runtime, Sandbox,
+    blocking, declared_volumes, logs, oci, random_id,
 };
 use crate::redaction::Redaction;
 use crate::untrusted;
 
 const START_FAILED: i32 = 128;
-/// The kubelet's `--runtime-request-timeout`. runc waits for ever where a volume gives it a named pipe as /etc/passwd.
-const CREATE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// What the OCI spec of a container is made from.
 struct Draft {
@@ -42,6 +42,18 @@ struct Draft {
     volumes_home: PathBuf,
 }
 
+/// The outcome of a start that was not rejected.
+#[derive(Clone, Copy)]
+enum Start {
+    Confirmed {
+        pid: u32,
+    },
+    /// The request got no response. The container counts as running until its shim says otherwise.
+    Unknown {
+        pid: u32,
+    },
+}
+
 impl Runtime {
     /// Its root file system and its record in containerd; nothing runs yet.
     pub(crate) async fn create_container_with(
@@ -50,8 +62,9 @@ impl Runtime {
         spec: &ContainerSpec,
         extras: Extras,
     ) -> Result<Container, Error> {
+        let emptied = self.empty_ended_containers(&sandbox.pod.uid).await?;
         let (runtime, sandbox, spec) = (self.clone(), sandbox.clone(), spec.clone());
-        super::to_the_end(async move { runtime.make_container(&sandbox, &spec, extras).await }).await
+        super::to_the_end(async move { runtime.make_container(&sandbox, &spec, extras, emptied).await }).await
     }
 
     async fn make_container(
@@ -59,11 +72,12 @@ impl Runtime {
         sandbox: &Sandbox,
         spec: &ContainerSpec,
         extras: Extras,
+        _: Emptied,
     ) -> Result<Container, Error> {
         let inner = &self.inner;
         // The caller's copy may be of before a restart of the agent.
         let sandbox = &inner.table.require_sandbox(&sandbox.id)?;
-        if !sandbox.ready {
+        if !sandbox.ready || sandbox.pid == 0 {
             return Err(Error::NotRunning(sandbox.id.clone()));
         }
         let (image, unpacked) =
@@ -202,7 +216,8 @@ impl Runtime {
         Ok(Some(path))
     }
 
-    /// An error leaves the container Exited with reason `StartError` and exit code 128.
+    /// An error leaves the container Exited with reason `StartError` and exit code 128, or Created if containerd or the shim did
+    /// not respond before it could run.
     /// `redaction` is applied to the error, which also becomes the message of the container's end.
     pub(crate) async fn start_container_with(&self, id: &str, redaction: Redaction) -> Result<Container, Error> {
         let (runtime, id) = (self.clone(), id.to_string());
@@ -214,8 +229,8 @@ impl Runtime {
         if row.container.is_running() {
             return Ok(row.container);
         }
-        match self.run_task(id, &row.record).await {
-            Ok(pid) => {
+        match self.through_shim(id, Need::Response, self.run_task(id, &row.record)).await {
+            Ok(start @ (Start::Confirmed { pid } | Start::Unknown { pid })) => {
                 let started_at = SystemTime::now();
                 let container = self.inner.table.change(id, |container| {
                     // It may have ended already.
@@ -227,11 +242,19 @@ impl Runtime {
                     }
                 });
                 let container = container.ok_or_else(|| Error::NotFound { kind: "container", id: id.to_string() })?;
+                self.expect_exit_event(id, pid);
+                if let Start::Unknown { .. } = start {
+                    self.poll_shim(id, Need::Progress);
+                }
                 self.inner.table.announce(Event::ContainerStarted {
                     pod_uid: container.pod.uid.clone(),
                     container_id: id.to_string(),
                 });
                 Ok(container)
+            }
+            Err(error) if error.is_inconclusive() => {
+                self.poll_shim(id, Need::Progress);
+                Err(error)
             }
             Err(error) => {
                 let (now, message) = (SystemTime::now(), redaction.apply(&error.to_string()));
@@ -256,7 +279,7 @@ impl Runtime {
         }
     }
 
-    async fn run_task(&self, id: &str, record: &ContainerRecord) -> Result<u32, Error> {
+    async fn run_task(&self, id: &str, record: &ContainerRecord) -> Result<Start, Error> {
         let inner = &self.inner;
         let mut rootfs = self.snapshot_mounts(id).await?;
         let sandbox = inner.table.require_sandbox(&record.sandbox_id)?;
@@ -284,10 +307,7 @@ impl Runtime {
             options: Handler::of_record(&record.runtime).shim_options(inner.options.runc_root.as_deref()),
             ..CreateTaskRequest::default()
         };
-        let created = tokio::time::timeout(CREATE_TIMEOUT, inner.containerd.tasks().create(task)).await;
-        let timed_out =
-            |_| Error::Oci(format!("the OCI runtime did not create the container within {CREATE_TIMEOUT:?}"));
-        let pid = match created.map_err(timed_out)? {
+        let pid = match inner.containerd.tasks().create(task).await {
             Ok(created) => created.into_inner().pid,
             // Made by an agent that died before it could start it.
             Err(status) if status.code() == Code::AlreadyExists => 0,
@@ -298,8 +318,11 @@ impl Runtime {
         }
         logs::mark_started(&inner.options, id).map_err(Error::io("marking as started", id))?;
         let start = StartRequest { container_id: id.to_string(), exec_id: String::new() };
-        let started = inner.containerd.tasks().start(start).await.map_err(oci_failure)?;
-        Ok(started.into_inner().pid.max(pid))
+        match inner.containerd.tasks().start(start).await {
+            Ok(started) => Ok(Start::Confirmed { pid: started.into_inner().pid.max(pid) }),
+            Err(status) if is_inconclusive(&status) => Ok(Start::Unknown { pid }),
+            Err(status) => Err(oci_failure(status)),
+        }
     }
 
     /// Kills it where it runs; its log files stay.
@@ -321,6 +344,7 @@ impl Runtime {
     pub async fn discard_files(&self, id: &str) -> Result<(), Error> {
         let Some(row) = self.inner.table.row(id) else { return Ok(()) };
         self.delete_task(id).await?;
+        self.empty_cgroup(&row.record.cgroup).await?;
         self.remove_snapshot(id).await?;
         if let Some(home) = row.record.volumes {
             blocking(move || untrusted::remove_tree(&home).map_err(Error::io("removing", &home))).await?;

@@ -1,9 +1,10 @@
 //! One connection to containerd, shared by all calls.
 //!
 //! The channel connects again by itself when containerd was restarted; calls that were under way fail and are the
-//! caller's to repeat.
+//! caller's to repeat. Each call has a deadline, which containerd passes on to the shim, and at which the shim kills runc.
 
 use std::path::Path;
+use std::time::Duration;
 
 use containerd_client::services::v1::containers_client::ContainersClient;
 use containerd_client::services::v1::content_client::ContentClient;
@@ -31,28 +32,42 @@ use super::Error;
 pub const OURS: &str = "keelson-";
 /// containerd's own limit, in both directions.
 const MESSAGE_LIMIT: usize = 16 << 20;
+/// The kubelet's `--runtime-request-timeout`. runc waits for ever where a volume gives it a named pipe as /etc/passwd.
+pub const TIMEOUT: Duration = Duration::from_secs(120);
+/// For calls that only ask whether containerd or a shim responds.
+pub const QUICK_TIMEOUT: Duration = Duration::from_secs(10);
+/// For calls that read or unpack a whole layer.
+pub const LAYER_TIMEOUT: Duration = Duration::from_secs(3600);
+/// The life of a lease, and so the longest that a download can take.
+pub const LEASE_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
 #[derive(Clone)]
 pub struct Containerd {
     channel: Channel,
-    namespace: InNamespace,
+    headers: Headers,
 }
 
-/// Names our namespace in each request.
+/// Gives each request our namespace and its deadline.
 #[derive(Clone)]
-pub struct InNamespace(MetadataValue<Ascii>);
+pub struct Headers {
+    namespace: MetadataValue<Ascii>,
+    timeout: Option<Duration>,
+}
 
-impl Interceptor for InNamespace {
+impl Interceptor for Headers {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
-        request.metadata_mut().insert("containerd-namespace", self.0.clone());
+        request.metadata_mut().insert("containerd-namespace", self.namespace.clone());
+        if let Some(timeout) = self.timeout {
+            request.set_timeout(timeout);
+        }
         Ok(request)
     }
 }
 
 macro_rules! service {
     ($name:ident, $client:ident) => {
-        pub fn $name(&self) -> $client<InterceptedService<Channel, InNamespace>> {
-            let client = $client::with_interceptor(self.channel.clone(), self.namespace.clone());
+        pub fn $name(&self) -> $client<InterceptedService<Channel, Headers>> {
+            let client = $client::with_interceptor(self.channel.clone(), self.headers.clone());
             client.max_decoding_message_size(MESSAGE_LIMIT)
         }
     };
@@ -67,15 +82,23 @@ impl Containerd {
         let channel = containerd_client::connect(socket).await.map_err(|error| unreachable(&error))?;
         let value =
             namespace.parse().map_err(|_| Error::InvalidSpec(format!("{namespace:?} is no containerd namespace")))?;
-        let containerd = Containerd { channel, namespace: InNamespace(value) };
+        let containerd = Containerd { channel, headers: Headers { namespace: value, timeout: Some(TIMEOUT) } };
+        // The kernel accepts connections for a process that hangs.
+        let version = containerd.with_timeout(Some(QUICK_TIMEOUT)).version().version(()).await;
+        version.map_err(|status| unreachable(&status))?;
         containerd.ensure_namespace(namespace).await?;
         Ok(containerd)
+    }
+
+    /// The same connection with another deadline. `None` is for calls that wait for an event.
+    pub fn with_timeout(&self, timeout: Option<Duration>) -> Containerd {
+        Containerd { channel: self.channel.clone(), headers: Headers { timeout, ..self.headers.clone() } }
     }
 
     async fn ensure_namespace(&self, name: &str) -> Result<(), Error> {
         let namespace = Namespace { name: name.to_string(), labels: Default::default() };
         let request = CreateNamespaceRequest { namespace: Some(namespace) };
-        match NamespacesClient::new(self.channel.clone()).create(request).await {
+        match self.namespaces().create(request).await {
             Err(status) if status.code() != Code::AlreadyExists => Err(failed("creating namespace")(status)),
             _ => Ok(()),
         }
@@ -88,6 +111,7 @@ impl Containerd {
     service!(images, ImagesClient);
     service!(introspection, IntrospectionClient);
     service!(leases, LeasesClient);
+    service!(namespaces, NamespacesClient);
     service!(snapshots, SnapshotsClient);
     service!(tasks, TasksClient);
     service!(version, VersionClient);
@@ -101,7 +125,7 @@ impl Containerd {
 
     /// One that expires by itself, should the agent die before [`Containerd::release`].
     pub async fn lease(&self, purpose: &str) -> Result<Lease, Error> {
-        let expiry = jiff::Timestamp::now() + jiff::SignedDuration::from_hours(24);
+        let expiry = jiff::Timestamp::now() + LEASE_TIMEOUT;
         let request = CreateRequest {
             id: format!("{OURS}{purpose}-{}", super::random_id(8)),
             labels: [("containerd.io/gc.expire".to_string(), expiry.to_string())].into(),
@@ -155,6 +179,10 @@ pub struct Lease {
 /// Turns a status into our error.
 pub fn failed(action: &'static str) -> impl Fn(Status) -> Error {
     move |status| Error::Containerd { action, status: Box::new(status) }
+}
+
+pub fn no_response(action: &'static str) -> Error {
+    failed(action)(Status::deadline_exceeded("no response"))
 }
 
 pub fn missing_is_fine<T>(outcome: Result<T, Status>, action: &'static str) -> Result<Option<T>, Error> {

@@ -58,10 +58,24 @@ impl Error {
         }
     }
 
+    /// Whether a call got no response, so that it may or may not have taken effect.
+    pub(super) fn is_inconclusive(&self) -> bool {
+        matches!(self, Error::Containerd { status, .. } if is_inconclusive(status))
+    }
+
     pub(crate) fn io(action: &'static str, path: impl AsRef<std::path::Path>) -> impl FnOnce(io::Error) -> Error {
         let path = path.as_ref().display().to_string();
         move |source| Error::Io { action, path, source }
     }
+}
+
+/// Whether a status tells of a deadline or a broken connection, to containerd or from there to a shim, and not of the request.
+pub(super) fn is_inconclusive(status: &tonic::Status) -> bool {
+    use tonic::Code::{Cancelled, DeadlineExceeded, Unavailable};
+    // Only a status that tonic has made of a transport error has a source.
+    matches!(status.code(), Cancelled | DeadlineExceeded | Unavailable)
+        || std::error::Error::source(status).is_some()
+        || status.message().trim_end_matches(": unknown").ends_with("ttrpc: closed")
 }
 
 /// An error and its causes in one line.

@@ -80,7 +80,7 @@ impl Runtime {
     pub(super) async fn subscribe(&self) -> Result<Subscription, Error> {
         let namespace = &self.inner.options.namespace;
         let filters = [EXIT_TOPIC, HELLO_TOPIC].map(|topic| format!("topic==\"{topic}\",namespace==\"{namespace}\""));
-        let mut events = self.inner.containerd.events();
+        let mut events = self.inner.containerd.with_timeout(None).events();
         let request = SubscribeRequest { filters: filters.to_vec() };
         let mut call = std::pin::pin!(events.subscribe(request));
         let refused = failed("subscribing to events");
@@ -134,7 +134,7 @@ impl Runtime {
     pub(super) async fn task_ended(&self, id: &str, exit_code: i32, finished_at: SystemTime) {
         let Some(row) = self.inner.table.begin_end(id) else { return };
         let started_at = match row.container.state {
-            ContainerState::Running { started_at } => started_at,
+            ContainerState::Running { started_at } => started_at.min(finished_at),
             _ => finished_at,
         };
         // Nobody else will end it now, so without an exit its pod would take it for running.
@@ -164,6 +164,7 @@ impl Runtime {
             reason: reason.to_string(),
             message: file.map(termination_message).unwrap_or_default(),
         };
+        self.kill_remains(row).await;
         self.write_down(id, &exit).await;
         if let Err(error) = self.delete_task(id).await {
             tracing::warn!(container = id, %error, "cannot remove an ended task");
@@ -178,9 +179,17 @@ impl Runtime {
 
     /// Of a container whose task is gone, or never was.
     pub(super) async fn settle(&self, id: &str, exit: Exit) {
-        if self.inner.table.begin_end(id).is_some() {
+        if let Some(row) = self.inner.table.begin_end(id) {
+            self.kill_remains(&row).await;
             self.write_down(id, &exit).await;
             self.tell(id, exit);
+        }
+    }
+
+    /// A process that stays runs no code of its own any more. It holds up the pod's next container, and the release of its volumes.
+    pub(super) async fn kill_remains(&self, row: &Row) {
+        if let Err(error) = self.empty_cgroup(&row.record.cgroup).await {
+            tracing::warn!(container = row.container.id, %error, "cannot end all processes of a container");
         }
     }
 
@@ -195,7 +204,7 @@ impl Runtime {
         }
     }
 
-    async fn write_down(&self, id: &str, exit: &Exit) {
+    pub(super) async fn write_down(&self, id: &str, exit: &Exit) {
         match self.write_exit(id, exit).await {
             Err(error) if !error.is_not_found() => {
                 tracing::warn!(container = id, %error, "cannot write down how a container ended");

@@ -19,11 +19,12 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::net::unix::pipe;
 use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
-use tonic::Code;
 
-use super::containerd::{failed, missing_is_fine};
+use super::containerd::{QUICK_TIMEOUT, failed, missing_is_fine, no_response};
+use super::error::is_inconclusive;
+use super::shims::Need;
 use super::stdin::Unread;
-use super::{Error, ExecResult, ExecSpec, Output, Runtime, Session, TerminalSize, logs, random_id};
+use super::{Error, ExecResult, ExecSpec, Output, Runtime, Session, TerminalSize, logs, processes, random_id};
 
 const PROCESS_TYPE: &str = "types.containerd.io/opencontainers/runtime-spec/1/Process";
 const READ_SIZE: usize = 16 << 10;
@@ -39,6 +40,8 @@ const DRAIN_LIMIT: Duration = Duration::from_secs(1);
 pub(super) const PARALLEL_STARTS: usize = 8;
 /// Sent along as the call's deadline, at which the shim kills runc. Until then the container cannot be stopped.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
+/// How often, a second apart, the wait for a command is begun again: the command outlives a restart of containerd.
+const WAIT_RETRIES: u32 = 120;
 
 /// Ends the exec when it is dropped before its end.
 pub(crate) struct Control {
@@ -106,6 +109,8 @@ struct ExecGuard {
     container_id: String,
     exec_id: String,
     directory: PathBuf,
+    /// 0 until it has started.
+    pid: u32,
     exit: Option<i32>,
 }
 
@@ -115,10 +120,31 @@ impl ExecGuard {
             return Ok(code);
         }
         let request = WaitRequest { container_id: self.container_id.clone(), exec_id: self.exec_id.clone() };
-        let response = self.runtime.inner.containerd.tasks().wait(request).await;
+        let mut tasks = self.runtime.inner.containerd.with_timeout(None).tasks();
+        let mut retries = 0..WAIT_RETRIES;
+        let response = loop {
+            match tasks.wait(request.clone()).await {
+                Err(status) if is_inconclusive(&status) && retries.next().is_some() => {
+                    tokio::time::sleep(Duration::from_secs(1)).await;
+                }
+                response => break response,
+            }
+        };
         let code = response.map_err(failed("waiting for command"))?.into_inner().exit_status as i32;
         self.exit = Some(code);
         Ok(code)
+    }
+
+    /// The kernel decides whether the command took too long, because containerd or the shim may only be late with its exit.
+    async fn wait_within(&mut self, timeout: Duration) -> Result<i32, Error> {
+        let pid = self.pid;
+        let mut wait = std::pin::pin!(self.wait());
+        match tokio::time::timeout(timeout, &mut wait).await {
+            Ok(outcome) => return outcome,
+            Err(_) if pid == 0 || processes::is_running(pid) => return Err(Error::ExecTimeout(timeout)),
+            Err(_) => {}
+        }
+        tokio::time::timeout(QUICK_TIMEOUT, wait).await.map_err(|_| no_response("waiting for command"))?
     }
 }
 
@@ -177,7 +203,7 @@ impl Runtime {
         Ok(Session { stdin, output, ends_with_input: false, control: Control { resizer, end: End::Exec(guard) } })
     }
 
-    /// Runs to completion; killed at `timeout`.
+    /// Runs to completion; killed when it has run for `timeout`. As in containerd's CRI, the time of its start does not count.
     pub async fn exec_sync(
         &self,
         container_id: &str,
@@ -191,15 +217,12 @@ impl Runtime {
             stderr: true,
             ..ExecSpec::default()
         };
-        let run = async {
-            let (mut guard, pipes) = self.start_exec(&spec).await?;
-            let stdout = collect(pipes.stdout);
-            let stderr = collect(pipes.stderr);
-            let exit_code = guard.wait().await?;
-            let (stdout, stderr) = tokio::join!(stdout.finish(), stderr.finish());
-            Ok(ExecResult { exit_code, stdout, stderr })
-        };
-        tokio::time::timeout(timeout, run).await.unwrap_or(Err(Error::ExecTimeout(timeout)))
+        let (mut guard, pipes) = self.start_exec(&spec).await?;
+        let stdout = collect(pipes.stdout);
+        let stderr = collect(pipes.stderr);
+        let exit_code = guard.wait_within(timeout).await?;
+        let (stdout, stderr) = tokio::join!(stdout.finish(), stderr.finish());
+        Ok(ExecResult { exit_code, stdout, stderr })
     }
 
     /// Goes on to its end if it is given up: the shim waits half a minute for the reader of a pipe that has gone, and nothing
@@ -209,7 +232,7 @@ impl Runtime {
         let permit = self.inner.exec_starts.acquire(&spec.container_id).await;
         let starting = tokio::spawn(async move {
             let _permit = permit;
-            runtime.begin_exec(&spec).await
+            runtime.through_shim(&spec.container_id, Need::Response, runtime.begin_exec(&spec)).await
         });
         starting.await.unwrap_or_else(|error| Err(Error::Oci(format!("the start of a command broke off: {error}"))))
     }
@@ -223,11 +246,12 @@ impl Runtime {
         let process = exec_process(process, spec);
         let exec_id = format!("exec-{}", random_id(8));
         let directory = logs::directory(&self.inner.options, &exec_id);
-        let guard = ExecGuard {
+        let mut guard = ExecGuard {
             runtime: self.clone(),
             container_id: spec.container_id.clone(),
             exec_id: exec_id.clone(),
             directory: directory.clone(),
+            pid: 0,
             exit: None,
         };
 
@@ -257,11 +281,11 @@ impl Runtime {
         // Ours are open before the shim's, so that none of its opens waits.
         let read = |path: Option<PathBuf>| path.map(|path| open_reader(&path)).transpose();
         let (stdout, stderr) = (read(stdout)?, read(stderr)?);
-        self.inner.containerd.tasks().exec(request).await.map_err(exec_failure)?;
+        let mut tasks = self.inner.containerd.with_timeout(Some(START_TIMEOUT)).tasks();
+        tasks.exec(request).await.map_err(exec_failure)?;
         let stdin = stdin.map(Unread::open).transpose()?;
-        let mut start = tonic::Request::new(StartRequest { container_id: spec.container_id.clone(), exec_id });
-        start.set_timeout(START_TIMEOUT);
-        self.inner.containerd.tasks().start(start).await.map_err(exec_failure)?;
+        let start = StartRequest { container_id: spec.container_id.clone(), exec_id };
+        guard.pid = tasks.start(start).await.map_err(exec_failure)?.into_inner().pid;
         let stdin = OptionFuture::from(stdin.map(|stdin| stdin.until_read(START_TIMEOUT))).await.transpose()?;
         Ok((guard, Pipes { stdin, stdout, stderr }))
     }
@@ -340,10 +364,10 @@ fn exec_process(mut process: Process, spec: &ExecSpec) -> Process {
 
 /// What runc says of a command that it cannot run, in upstream's frame.
 fn exec_failure(status: tonic::Status) -> Error {
-    match status.code() {
-        Code::Unavailable | Code::Cancelled => failed("starting command")(status),
-        _ => Error::Oci(format!("failed to exec in container: {}", status.message())),
+    if is_inconclusive(&status) {
+        return failed("starting command")(status);
     }
+    Error::Oci(format!("failed to exec in container: {}", status.message()))
 }
 
 fn open_reader(path: &Path) -> Result<pipe::Receiver, Error> {

@@ -4,7 +4,8 @@
 //! - every call is idempotent or says [`Error::NotFound`], so a caller killed half way can do it again;
 //! - what it reports after a restart of the agent or of containerd is what is really there: identity lives in the
 //!   labels of containerd's containers, exits are written to containerd before the task is let go;
-//! - containers run and log on while the agent is dead.
+//! - containers run and log on while the agent is dead;
+//! - a container of which nothing is known counts as running, and none is created beside what is left of one that has ended.
 //!
 //! It decides nothing about pods: no pull policy, no restart policy, no order of containers.
 
@@ -28,13 +29,16 @@ mod inspection;
 mod logs;
 mod mounting;
 mod node_ports;
+mod occupancy;
 mod oci;
 mod options;
+mod processes;
 mod record;
 mod recovery;
 mod request;
 mod resize;
 mod sandbox;
+mod shims;
 mod snapshot;
 mod space;
 mod state;
@@ -42,6 +46,7 @@ mod stdin;
 mod stop;
 mod subnet;
 mod table;
+mod tasks;
 mod user_namespace;
 
 pub use crate::registries::RegistryAuth;
@@ -51,10 +56,12 @@ pub use error::Error;
 pub use exec::Resizer;
 pub(crate) use extras::{Extras, HugePageLimit};
 pub(crate) use image::{PAUSE_BINARY, full_image_name};
+pub(crate) use occupancy::Emptied;
 pub(crate) use oci::RootFs;
 pub use options::{Options, Registries};
 pub use request::*;
 pub(crate) use sandbox::PodDetails;
+pub(crate) use shims::SilentShim;
 pub use space::Space;
 pub use state::*;
 pub use table::EventReceiver;
@@ -71,6 +78,9 @@ use crate::fairness::KeyedSemaphore;
 use crate::listeners::Listeners;
 use crate::network::{self, Network, NetworkNamespaces};
 use crate::private_directory;
+
+/// The deadline of what the node's status is made from. The renewal of its Lease waits meanwhile.
+const STATUS_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(30);
 
 /// A cheap handle to the node's containers; see the module's documentation.
 #[derive(Clone)]
@@ -90,6 +100,7 @@ struct Inner {
     /// The logger's binary.
     logger: PathBuf,
     table: table::Table,
+    shims: shims::Shims,
     /// Where the pods' addresses have to be; empty where the network's plugins alone know.
     pod_subnets: Mutex<Vec<IpNet>>,
     /// The node's podCIDRs, whoever gives out the addresses.
@@ -129,6 +140,7 @@ impl Runtime {
             limits: oci::HostLimits::of_this_process(),
             logger: logs::install_logger(&options.data_dir)?,
             table: table::Table::default(),
+            shims: shims::Shims::default(),
             pod_subnets: Mutex::default(),
             pod_cidrs: Mutex::default(),
             prefers_ipv6: node_ip.is_ipv6(),
@@ -163,7 +175,9 @@ impl Runtime {
 
     /// `Err`: why pods cannot have a network now.
     pub async fn network_ready(&self) -> Result<(), String> {
-        self.inner.network.ready().await.map_err(|error| error.to_string())
+        let ready = tokio::time::timeout(STATUS_TIMEOUT, self.inner.network.ready()).await;
+        let ready = ready.map_err(|_| format!("the CNI plugins did not respond within {STATUS_TIMEOUT:?}"))?;
+        ready.map_err(|error| error.to_string())
     }
 
     /// Has every pod's plugins check whether its network is as they made it. Ours puts back what the node's tables have lost.
@@ -215,7 +229,8 @@ impl Runtime {
 
     /// All that are here for this platform, the pause image left out.
     pub async fn images(&self) -> Result<Vec<Image>, Error> {
-        self.inner.images.list().await
+        let listed = tokio::time::timeout(STATUS_TIMEOUT, self.inner.images.list()).await;
+        listed.map_err(|_| containerd::no_response("listing images"))?
     }
 
     /// Under all of its names; one that is not there is no error.

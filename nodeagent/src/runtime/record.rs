@@ -16,6 +16,7 @@ use super::handlers::{Handler, RUNC};
 use super::{Exit, PodIdentity, TerminationMessagePolicy};
 
 pub const KIND: &str = "keelson.dev/kind";
+pub const SANDBOX: &str = "keelson.dev/sandbox";
 const RECORD: &str = "keelson.dev/record";
 pub const EXIT: &str = "keelson.dev/exit";
 const SPEC_TYPE: &str = "types.containerd.io/opencontainers/runtime-spec/1/Spec";
@@ -110,7 +111,7 @@ impl Record {
                 labels.insert(KIND.into(), "container".into());
                 labels.insert("io.kubernetes.container.name".into(), record.name.clone());
                 labels.insert("keelson.dev/attempt".into(), record.attempt.to_string());
-                labels.insert("keelson.dev/sandbox".into(), record.sandbox_id.clone());
+                labels.insert(SANDBOX.into(), record.sandbox_id.clone());
                 labels.insert("keelson.dev/spec-hash".into(), record.spec_hash.clone());
             }
         }

@@ -4,6 +4,7 @@ use containerd_client::services::v1::UpdateTaskRequest;
 use prost_types::Any;
 
 use super::sandbox::oci_failure;
+use super::shims::Need;
 use super::{Error, Resources, Runtime, oci};
 
 const RESOURCES_TYPE: &str = "types.containerd.io/opencontainers/runtime-spec/1/LinuxResources";
@@ -23,7 +24,9 @@ impl Runtime {
             resources: Some(Any { type_url: RESOURCES_TYPE.into(), value: resources }),
             ..UpdateTaskRequest::default()
         };
-        self.inner.containerd.tasks().update(request).await.map_err(oci_failure)?;
+        self.through_shim(id, Need::Response, self.inner.containerd.tasks().update(request))
+            .await
+            .map_err(oci_failure)?;
         Ok(())
     }
 }

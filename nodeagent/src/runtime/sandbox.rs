@@ -17,8 +17,10 @@ use serde_json::json;
 use tonic::Code;
 
 use super::containerd::{failed, missing_is_fine};
+use super::error::is_inconclusive;
 use super::handlers::{Handler, Handlers};
 use super::record::{Record, SandboxRecord};
+use super::shims::Need;
 use super::{
     ContainerFilter, Error, Protocol, Resources, Runtime, Sandbox, SandboxSpec, files, gvisor, oci, random_id,
     user_namespace,
@@ -51,9 +53,13 @@ impl Runtime {
             match runtime.build_sandbox(&id, &spec, &details).await {
                 Ok(sandbox) => Ok(sandbox),
                 Err(error) => {
+                    if error.is_inconclusive() {
+                        runtime.inner.shims.distrust(&id);
+                    }
                     if let Err(left) = runtime.tear_down_sandbox(&id, spec.host_network).await {
                         tracing::warn!(sandbox = id, pod = spec.pod.name, error = %left, "cannot clean up a failed sandbox");
                     }
+                    runtime.kill_shim_if_distrusted(&id).await;
                     runtime.inner.table.remove_sandbox(&id);
                     Err(error)
                 }
@@ -224,12 +230,13 @@ impl Runtime {
         Ok(self.inner.table.sandboxes())
     }
 
-    /// Ends what still runs in it and takes the network down (CNI DEL).
+    /// Ends what still runs in it, takes the network down (CNI DEL), and frees its shared memory.
     pub async fn stop_sandbox(&self, id: &str) -> Result<(), Error> {
         let Some(sandbox) = self.inner.table.sandbox(id) else { return Ok(()) };
         self.end_containers(id).await?;
         self.inner.table.change_sandbox(id, ended);
-        tokio::try_join!(self.stop_pause(id), self.detach(id, sandbox.host_network)).map(|_| ())
+        tokio::try_join!(self.stop_pause(id), self.detach(id, sandbox.host_network))?;
+        self.unmount_shared_memory(id)
     }
 
     /// Stops it, then removes its containers, itself and the pod's cgroup. Logs and the pod directory stay.
@@ -297,15 +304,24 @@ impl Runtime {
     /// Nothing of the pod's runs any more: no reason to be gentle.
     async fn stop_pause(&self, id: &str) -> Result<(), Error> {
         let kill = KillRequest { container_id: id.to_string(), signal: SIGKILL as u32, ..KillRequest::default() };
-        if missing_is_fine(self.inner.containerd.tasks().kill(kill).await, "killing sandbox")?.is_some() {
-            let wait = WaitRequest { container_id: id.to_string(), exec_id: String::new() };
-            missing_is_fine(self.inner.containerd.tasks().wait(wait).await, "waiting for sandbox")?;
-        }
-        self.delete_task(id).await
+        let end = async {
+            if missing_is_fine(self.inner.containerd.tasks().kill(kill).await, "killing sandbox")?.is_some() {
+                let wait = WaitRequest { container_id: id.to_string(), exec_id: String::new() };
+                missing_is_fine(self.inner.containerd.tasks().wait(wait).await, "waiting for sandbox")?;
+            }
+            self.delete_when_ended(id).await
+        };
+        self.through_shim(id, Need::Progress, end).await?;
+        self.kill_shim_if_distrusted(id).await;
+        Ok(())
     }
 
     /// Waits until the task has ended where it still runs.
     pub(super) async fn delete_task(&self, id: &str) -> Result<(), Error> {
+        self.through_shim(id, Need::Progress, self.delete_when_ended(id)).await
+    }
+
+    async fn delete_when_ended(&self, id: &str) -> Result<(), Error> {
         for attempt in 1.. {
             let delete = DeleteTaskRequest { container_id: id.to_string() };
             match self.inner.containerd.tasks().delete(delete).await {
@@ -381,10 +397,10 @@ fn of_sandbox(id: &str) -> ContainerFilter {
 
 /// What the OCI runtime said, in upstream's frame.
 pub(super) fn oci_failure(status: tonic::Status) -> Error {
-    match status.code() {
-        Code::Unavailable | Code::Cancelled => failed("starting task")(status),
-        _ => Error::Oci(format!("failed to create containerd task: {}", status.message())),
+    if is_inconclusive(&status) {
+        return failed("starting task")(status);
     }
+    Error::Oci(format!("failed to create containerd task: {}", status.message()))
 }
 
 fn port_mappings(spec: &SandboxSpec) -> serde_json::Value {

@@ -7,7 +7,10 @@ use nix::sys::signal::Signal;
 use tokio::time::timeout;
 
 use super::containerd::missing_is_fine;
-use super::{Container, ContainerSpec, Error, Runtime};
+use super::occupancy::Occupancy;
+use super::shims::{self, Need};
+use super::table::Row;
+use super::{Container, ContainerSpec, Error, Runtime, processes};
 
 const DEFAULT_STOP_SIGNAL: &str = "SIGTERM";
 /// How long a killed process may take to be gone before we say so.
@@ -23,14 +26,21 @@ impl Runtime {
         }
         if !grace.is_zero() {
             let signal = signal_number(&row.record.stop_signal).unwrap_or(Signal::SIGTERM as i32);
-            self.signal(id, signal, false).await?;
+            self.signal(&row, signal, false).await?;
             if let Ok(ended) = timeout(grace, self.wait_for_exit(id)).await {
                 return ended;
             }
         }
-        self.signal(id, Signal::SIGKILL as i32, true).await?;
-        let ended = timeout(KILL_LIMIT, self.wait_for_exit(id)).await;
-        ended.map_err(|_| Error::Oci(format!("container {id} is still there {KILL_LIMIT:?} after it was killed")))?
+        self.signal(&row, Signal::SIGKILL as i32, true).await?;
+        self.empty_cgroup(&row.record.cgroup).await?;
+        if let Ok(ended) = timeout(KILL_LIMIT, self.through_shim(id, Need::Progress, self.wait_for_exit(id))).await {
+            return ended;
+        }
+        // A shim that responds and has missed the exit would never report it.
+        if self.sync_container(id).await.is_ok() && !self.inner.table.require(id)?.ending {
+            shims::kill(&row.record.sandbox_id).await;
+        }
+        Err(Error::Oci(format!("container {id} is still there {KILL_LIMIT:?} after it was killed")))
     }
 
     /// Returns when the container no longer runs.
@@ -48,14 +58,23 @@ impl Runtime {
     }
 
     pub async fn kill_container(&self, id: &str, signal: i32) -> Result<(), Error> {
-        self.inner.table.require(id)?;
-        self.signal(id, signal, false).await
+        self.signal(&self.inner.table.require(id)?, signal, false).await
     }
 
-    /// To a container that has ended is no error.
-    async fn signal(&self, id: &str, signal: i32, all: bool) -> Result<(), Error> {
-        let kill = KillRequest { container_id: id.to_string(), exec_id: String::new(), signal: signal as u32, all };
-        missing_is_fine(self.inner.containerd.tasks().kill(kill).await, "killing container").map(|_| ())
+    /// To a container that has ended is no error. `all` asks the shim to signal the other processes too.
+    ///
+    /// A first process that is in the container's cgroup gets the signal from the kernel, which is all that runc would do, so that
+    /// nothing that hangs keeps it from ending in order. Under gVisor or in a virtual machine, only the shim reaches it.
+    async fn signal(&self, row: &Row, signal: i32, all: bool) -> Result<(), Error> {
+        let Container { id, pid, .. } = &row.container;
+        let is_in_cgroup =
+            matches!(self.occupancy(&row.record.cgroup), Occupancy::Occupied(pids) if pids.contains(pid));
+        if is_in_cgroup && processes::signal(*pid, signal) {
+            return Ok(());
+        }
+        let kill = KillRequest { container_id: id.clone(), exec_id: String::new(), signal: signal as u32, all };
+        let killed = self.through_shim(id, Need::Progress, self.inner.containerd.tasks().kill(kill)).await;
+        missing_is_fine(killed, "killing container").map(drop)
     }
 }
 

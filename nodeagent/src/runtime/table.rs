@@ -1,6 +1,6 @@
 //! What this node runs, in memory: filled from containerd at the start, then kept by our own calls and by events.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use parking_lot::Mutex;
 use tokio::sync::broadcast;
@@ -119,11 +119,10 @@ impl Table {
         self.rows.lock().containers.remove(id);
     }
 
-    /// Drops rows of what is no longer in containerd.
-    pub fn retain(&self, exists: impl Fn(&str) -> bool) {
-        let mut rows = self.rows.lock();
-        rows.sandboxes.retain(|id, _| exists(id));
-        rows.containers.retain(|id, _| exists(id));
+    /// The IDs of all sandboxes and containers.
+    pub fn ids(&self) -> HashSet<String> {
+        let rows = self.rows.lock();
+        rows.sandboxes.keys().chain(rows.containers.keys()).cloned().collect()
     }
 }
 

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, PersistentVolumeSpec, Pod, Volume};
 use keelson_client::storage::{claim_behind, claim_of};
 
-use super::directories::Directories;
+use super::directories::{Directories, links_in};
 use super::{CLAIMS, Failure, Problem, host_path, nfs, ownership};
 use crate::spec;
 
@@ -16,6 +16,18 @@ use crate::spec;
 pub fn path(pod_directory: &Path, volume: &Volume) -> Option<PathBuf> {
     let has_claim = volume.persistent_volume_claim.is_some() || volume.ephemeral.is_some() || volume.csi.is_some();
     has_claim.then(|| pod_directory.join("volumes").join(CLAIMS).join(&volume.name))
+}
+
+/// Where that path leads, if it is a link.
+pub(crate) fn target(link: &Path) -> Option<PathBuf> {
+    links_in(link.parent()?).ok()?.into_iter().find(|(found, _)| found == link).map(|(_, target)| target)
+}
+
+/// The path that the agent touches to set a PersistentVolume up. One of a CSI driver has none.
+pub(crate) fn path_on_node(pod_directory: &Path, volume: &Volume, persistent: &PersistentVolume) -> Option<PathBuf> {
+    let source = persistent.spec.as_ref()?;
+    let named = source.local.as_ref().map(|local| &local.path).or(source.host_path.as_ref().map(|host| &host.path));
+    named.map(PathBuf::from).or_else(|| path(pod_directory, volume).filter(|_| source.nfs.is_some()))
 }
 
 pub(super) fn is_read_only(volume: &Volume) -> bool {

@@ -97,9 +97,20 @@ impl Directories {
 }
 
 /// All that one pod has mounted by a link.
-pub(crate) fn links_of(pod_directory: &Path) -> Vec<PathBuf> {
-    let links = std::fs::read_dir(pod_directory.join("volumes").join(CLAIMS)).into_iter().flatten().flatten();
-    links.filter_map(|link| std::fs::read_link(link.path()).ok()).collect()
+pub(crate) fn links_of(pod_directory: &Path) -> std::io::Result<Vec<PathBuf>> {
+    Ok(links_in(&super::all(pod_directory).join(CLAIMS))?.into_iter().map(|(_, target)| target).collect())
+}
+
+/// The links in a directory, with their targets. The directory tells which entries are links, since a mount beside them may hang.
+pub(super) fn links_in(directory: &Path) -> std::io::Result<Vec<(PathBuf, PathBuf)>> {
+    let mut links = Vec::new();
+    for entry in if_found(std::fs::read_dir(directory))?.into_iter().flatten() {
+        let entry = entry?;
+        if entry.file_type()?.is_symlink() {
+            links.extend(if_found(std::fs::read_link(entry.path()))?.map(|target| (entry.path(), target)));
+        }
+    }
+    Ok(links)
 }
 
 /// All that pods of the node have mounted by a link.
@@ -107,7 +118,10 @@ pub(super) fn links(root_directory: &Path) -> std::io::Result<Vec<PathBuf>> {
     let mut targets = Vec::new();
     let Some(pods) = if_found(std::fs::read_dir(root_directory.join("pods")))? else { return Ok(targets) };
     for pod in pods {
-        targets.extend(links_of(&pod?.path()));
+        let pod = pod?;
+        if pod.file_type()?.is_dir() {
+            targets.extend(links_of(&pod.path())?);
+        }
     }
     Ok(targets)
 }

@@ -4,24 +4,25 @@
 //! which is why pods have [links](super::claimed). So the mounts are made only on a node where some pod has mounted `pods`.
 
 use std::path::Path;
+use std::time::Duration;
 use std::{fs, io};
 
+use futures::StreamExt as _;
 use keelson_files::Volatile;
 use nix::mount::{MsFlags, mount};
-use parking_lot::Mutex;
 
 use super::tmpfs::unmount_below;
 use crate::machine::kubelet_directory::{self, is_same};
-use crate::untrusted::if_found;
+use crate::untrusted::{blocking_within, if_found};
 
 const MOUNTS: &str = "volumes/kubernetes.io~local-volume";
 /// In a pod's directory: a link to each of its local volumes, by the PersistentVolume's name.
 const NAMES: &str = "local-volumes";
 /// In the agent's directory: the mounts are wanted.
 const MARK: &str = "mount-local-volumes";
-
-/// A pod's volumes are mounted by its own work and by that of other pods.
-static TURN: Mutex<()> = Mutex::new(());
+/// How long a backup agent's start waits for the volumes of one pod.
+const POD_TIMEOUT: Duration = Duration::from_secs(5);
+const PARALLEL_PODS: usize = 16;
 
 /// Notes that the pod has the PersistentVolume `name` at `content`. Blocks.
 pub fn add(pod_directory: &Path, name: &str, content: &Path) -> io::Result<()> {
@@ -33,35 +34,45 @@ pub fn add(pod_directory: &Path, name: &str, content: &Path) -> io::Result<()> {
     if kubelet_directory::of_pod(pod_directory).join(MARK).exists() { mount_all(pod_directory) } else { Ok(()) }
 }
 
-/// Mounts the volumes of all pods, from now on, if `host_path` is the directory of the pods. Blocks.
-pub fn mount_for(root: &Path, host_path: &Path) -> io::Result<()> {
-    if host_path != root.join("pods") {
-        return Ok(());
-    }
+/// Mounts the volumes of all pods, from now on.
+pub async fn mount_for_all_pods(root: &Path) -> io::Result<()> {
     if !root.join(MARK).exists() {
         keelson_files::overwrite(root.join(MARK), "")?;
     }
-    fs::read_dir(host_path)?.map(|pod| mount_all(&pod?.path())).fold(Ok(()), io::Result::and)
+    let mount = async |pod: io::Result<fs::DirEntry>| {
+        let pod = pod?.path();
+        let key = pod.join(NAMES).display().to_string();
+        blocking_within(&key, POD_TIMEOUT, move || mount_all(&pod)).await?
+    };
+    let mounts = futures::stream::iter(fs::read_dir(root.join("pods"))?).map(mount).buffer_unordered(PARALLEL_PODS);
+    mounts.collect::<Vec<_>>().await.into_iter().collect()
+}
+
+/// A pod's volumes are mounted by its own work and by that of other pods. The lock is held until the file is dropped.
+fn lock(pod_directory: &Path) -> io::Result<Option<fs::File>> {
+    if_found(fs::File::open(pod_directory))?.map(|directory| directory.lock().map(|()| directory)).transpose()
 }
 
 /// Blocks.
 pub fn release(pod_directory: &Path) -> io::Result<()> {
-    let _turn = TURN.lock();
+    let _lock = lock(pod_directory)?;
     Volatile.remove(&pod_directory.join(NAMES))?;
     unmount_below(&pod_directory.join(MOUNTS))
 }
 
 fn mount_all(pod_directory: &Path) -> io::Result<()> {
-    let _turn = TURN.lock();
     for link in if_found(fs::read_dir(pod_directory.join(NAMES)))?.into_iter().flatten() {
         let link = link?;
         let (content, target) = (link.path(), pod_directory.join(MOUNTS).join(link.file_name()));
-        if is_same(&content, &target) {
+        // A volume that hangs does so here, before the lock. Its pod may have ended since.
+        let is_directory = content.is_dir();
+        let _lock = lock(pod_directory)?;
+        if !content.is_symlink() || is_same(&content, &target) {
             continue;
         }
         // The volume's directory may have been lost, or replaced by another.
         unmount_below(&target)?;
-        if !content.is_dir() {
+        if !is_directory {
             // A backup must fail rather than find the volume empty.
             if_found(fs::remove_dir(&target))?;
             continue;
@@ -77,8 +88,8 @@ fn mount_all(pod_directory: &Path) -> io::Result<()> {
 mod tests {
     use super::*;
 
-    #[test]
-    fn volumes_are_mounted_once_a_pod_mounts_the_pods_and_keep_their_files() -> io::Result<()> {
+    #[tokio::test]
+    async fn volumes_are_mounted_once_a_pod_mounts_the_pods_and_keep_their_files() -> io::Result<()> {
         let directory = tempfile::tempdir()?;
         let root = directory.path();
         let (content, pods) = (root.join("disk"), ["pods/early", "pods/late"].map(|pod| root.join(pod)));
@@ -87,14 +98,13 @@ mod tests {
         let seen = || pods.each_ref().map(|pod| pod.join(MOUNTS).join("pv/file").exists());
 
         add(&pods[0], "pv", &content)?;
-        mount_for(root, &root.join("plugins"))?;
         assert_eq!(seen(), [false, false]);
-        mount_for(root, &root.join("pods/"))?;
+        mount_for_all_pods(root).await?;
         add(&pods[1], "pv", &content)?;
         assert_eq!(seen(), [true, true]);
 
         pods.iter().try_for_each(|pod| release(pod))?;
-        mount_for(root, &root.join("pods"))?;
+        mount_for_all_pods(root).await?;
         assert_eq!((seen(), content.join("file").exists()), ([false, false], true));
         Ok(())
     }

@@ -85,12 +85,17 @@ pub fn path(pod_directory: &Path, volume: &Volume) -> Option<PathBuf> {
     if let Some(path) = claimed::path(pod_directory, volume) {
         return Some(path);
     }
-    Some(pod_directory.join("volumes").join(plugin(volume)?).join(&volume.name))
+    Some(all(pod_directory).join(plugin(volume)?).join(&volume.name))
+}
+
+/// Where all volumes of a pod lie.
+pub(crate) fn all(pod_directory: &Path) -> PathBuf {
+    pod_directory.join("volumes")
 }
 
 /// Where all emptyDirs of a pod lie.
 pub fn empty_dirs(pod_directory: &Path) -> PathBuf {
-    pod_directory.join("volumes").join(EMPTY_DIRS)
+    all(pod_directory).join(EMPTY_DIRS)
 }
 
 /// Secrets never touch the disk.

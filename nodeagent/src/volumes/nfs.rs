@@ -5,6 +5,9 @@ use std::process::Command;
 
 use super::{Failure, Problem, tmpfs};
 
+/// In seconds. The helper itself gives up on a server that it cannot reach after two minutes (`retry` in nfs(5)), and says why.
+const MOUNT_TIMEOUT: &str = "180";
+
 /// Mounts `server:export` at `path` unless something is mounted there already. Blocks.
 pub fn ensure(path: &Path, server: &str, export: &str, read_only: bool, options: &[String]) -> Result<(), Problem> {
     std::fs::create_dir_all(path).map_err(Failure::at("make", path))?;
@@ -12,7 +15,9 @@ pub fn ensure(path: &Path, server: &str, export: &str, read_only: bool, options:
         return Ok(());
     }
     let arguments = arguments(path, server, export, read_only, options);
-    let output = Command::new("mount").args(&arguments).output().map_err(Failure::at("mount at", path))?;
+    // timeout(1) kills the helper too.
+    let output = Command::new("timeout").args(["-s", "KILL", MOUNT_TIMEOUT, "mount"]).args(&arguments).output();
+    let output = output.map_err(Failure::at("mount at", path))?;
     if output.status.success() {
         return Ok(());
     }

@@ -1,6 +1,7 @@
 //! A pod, from the scheduler to the start of its containers.
 
 use keelson_objects::meta;
+use keelson_objects::storage::damage::{PODS_STALLED, RECOVER_POD};
 use serde_json::Value;
 
 use super::finding::{Cause, Evidence, Finding};
@@ -72,12 +73,21 @@ fn failure(inquiry: &Inquiry, pod: &Value) -> Vec<Cause> {
     vec![Cause::new(reason, this, message, next).keyed(inquiry.workload_of(pod).to_string())]
 }
 
-/// What keeps the pod's node from running anything.
+/// The pod's shim and volumes that its node reports as not responding.
+fn stalled(pod: &Value, node: &Value) -> Vec<Cause> {
+    let reported = condition_if(node, PODS_STALLED, "True").and_then(|it| it.text("message").split_once(": "));
+    let Some((_, entries)) = reported else { return Vec::new() };
+    let of_pod = format!(" of pod {}/{}", meta::namespace(pod), meta::name(pod));
+    let cause = |entry| Cause::new(PODS_STALLED, Ref::of(pod), format!("{entry} does not respond"), RECOVER_POD);
+    entries.split(", ").filter(|entry| entry.ends_with(&of_pod)).map(cause).collect()
+}
+
+/// What keeps the pod's node from running it.
 pub fn of_node(inquiry: &Inquiry, pod: &Value, name: &str) -> Vec<Cause> {
     let node = Ref::new("Node", "", name);
     match inquiry.get(NODES, "", name) {
         Lookup::Found(found) if !is_ready(&found) => inquiry.follow(&found).causes.into_iter().take(1).collect(),
-        Lookup::Found(_) => Vec::new(),
+        Lookup::Found(found) => stalled(pod, &found),
         Lookup::Missing => {
             let message = format!("{} is bound to {node}, which does not exist", Ref::of(pod));
             vec![Cause::new(

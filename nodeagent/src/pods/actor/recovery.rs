@@ -30,7 +30,7 @@ impl PodActor {
         let containers = runtime.containers(&filter).await?;
         let own: Vec<_> = sandboxes.into_iter().filter(|sandbox| sandbox.pod.uid == uid).collect();
         self.seen.sandboxes = own.iter().map(Sandbox::from).collect();
-        self.sandbox = own.into_iter().max_by_key(|sandbox| sandbox.attempt);
+        self.sandbox = own.into_iter().max_by_key(|sandbox| (sandbox.attempt, sandbox.ready));
         self.seen.containers = containers.iter().map(Container::from).collect();
         if is_lost {
             self.remember_from_status();
@@ -84,7 +84,7 @@ impl PodActor {
             .seen
             .containers
             .iter()
-            .filter(|instance| instance.is_running())
+            .filter(|instance| instance.is_running() && !self.seen.is_second_copy(instance))
             .map(|instance| (instance.name.clone(), instance.id.clone(), instance.attempt))
             .collect();
         for (name, id, attempt) in running {

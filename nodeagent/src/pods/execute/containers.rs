@@ -48,6 +48,7 @@ impl Job {
         if let Some(id) = &self.leftover {
             self.remove_container(id).await?;
         }
+        self.check_mounts_respond(&container).await?;
         throttled(&self.context.starts, self.create_and_start(&container, sandbox, attempt)).await
     }
 
@@ -88,8 +89,9 @@ impl Job {
         }
         let (given, extras) = self.devices_of(container).await.map_err(config_error)?;
         let (job, described) = (self.clone(), container.clone());
+        let describe = blocking(move || job.describe(&described, attempt, given));
         let (spec, redaction) =
-            blocking(move || job.describe(&described, attempt, given)).await?.map_err(|error| config_error(error.0))?;
+            self.warn_while("FailedMount", describe).await?.map_err(|error| config_error(error.0))?;
         let spec = ContainerSpec { processes_of: self.target(&container.name).await?, ..spec };
         let made = self.context.runtime.create_container_with(sandbox, &spec, extras).await;
         let made = made.map_err(|error| match error {
@@ -266,7 +268,7 @@ impl Job {
         match self.context.runtime.stop_container(id, grace).await {
             Ok(container) => Ok(Done::Container(container)),
             Err(error) if error.is_not_found() => Ok(Done::NoContainer(id.to_owned())),
-            Err(error) => Err(error.into()),
+            Err(error) => Err(self.not_killed(error)),
         }
     }
 

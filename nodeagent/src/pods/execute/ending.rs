@@ -1,5 +1,7 @@
 //! The last steps of a pod: everything of it leaves the node, then its object leaves the API.
 
+use std::path::PathBuf;
+
 use k8s_openapi::api::core::v1::Pod;
 use keelson_client::DeleteOptions;
 
@@ -10,17 +12,36 @@ use crate::untrusted::remove_tree;
 use crate::{spec, volumes};
 
 impl Job {
-    /// Removes what a pod that has ended wrote, but for its logs: without that an eviction would relieve no disk.
+    /// Gives back what other pods may need, when the kernel shows that this one has no process left.
+    pub(super) async fn release_resources(&self) -> Result<(), Failure> {
+        let (runtime, cgroup) = (&self.context.runtime, self.cgroup());
+        let emptied = runtime.empty_cgroup(&cgroup).await.map_err(|error| self.not_killed(error))?;
+        self.release_volumes(&emptied).await?;
+        self.release_devices().await?;
+        runtime.damage().forget_pod((spec::namespace(&self.pod), spec::name(&self.pod)));
+        self.context.tokens.forget(spec::uid(&self.pod));
+        Ok(runtime.remove_cgroup(&cgroup, &emptied)?)
+    }
+
+    /// Removes the volumes of a pod that has ended and what it wrote, but for its logs: without that an eviction would relieve no
+    /// disk, and each Job would keep its Secrets mounted.
     pub(super) async fn free_room(&self) -> Result<(), Failure> {
         let runtime = &self.context.runtime;
         let filter = ContainerFilter { pod_uid: Some(spec::uid(&self.pod).to_owned()), ..ContainerFilter::default() };
-        for container in runtime.containers(&filter).await?.iter().filter(|container| container.exit().is_some()) {
+        for container in runtime.containers(&filter).await?.iter().filter(|container| !container.is_running()) {
             runtime.discard_files(&container.id).await?;
         }
-        let directory = volumes::empty_dirs(&self.directory);
-        let remove = move |()| volumes::tear_down(&directory).and_then(|()| remove_tree(&directory));
-        let removed = self.turns.take(|| (), remove).await?;
-        removed.map_err(|error| Failure::new(format!("cannot remove the pod's emptyDirs: {error}")))
+        self.remove_files(vec![volumes::all(&self.directory)]).await
+    }
+
+    /// Unmounts all of the pod's volumes first.
+    async fn remove_files(&self, trees: Vec<PathBuf>) -> Result<(), Failure> {
+        let directory = self.directory.clone();
+        let remove =
+            move |()| volumes::tear_down(&directory).and_then(|()| trees.iter().try_for_each(|tree| remove_tree(tree)));
+        let removed = self.warn_while("FailedUnMount", self.turns.take(|| (), remove)).await?;
+        removed.map_err(|error| Failure::new(format!("cannot remove the pod's files: {error}")))?;
+        self.release_images().await
     }
 
     /// Removes containers, sandboxes, logs, mounts and directories.
@@ -34,21 +55,9 @@ impl Job {
         for sandbox in runtime.sandboxes().await?.into_iter().filter(|sandbox| sandbox.pod.uid == uid) {
             self.remove_sandbox(sandbox.id).await?;
         }
-        self.release_volumes().await?;
-        self.release_devices().await?;
+        self.release_resources().await?;
         let logs = runtime.pod_log_directory(&super::identity(&self.pod));
-        let directory = self.directory.clone();
-        let remove = move |()| {
-            volumes::tear_down(&directory)?;
-            remove_tree(&logs)?;
-            remove_tree(&directory)
-        };
-        self.turns
-            .take(|| (), remove)
-            .await?
-            .map_err(|error| Failure::new(format!("cannot remove the pod's directory: {error}")))?;
-        self.release_images().await?;
-        self.context.tokens.forget(uid);
+        self.remove_files(vec![logs, self.directory.clone()]).await?;
         Ok(Done::Nothing)
     }
 

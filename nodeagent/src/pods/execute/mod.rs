@@ -3,6 +3,7 @@
 mod containers;
 mod devices;
 mod ending;
+mod hung_volumes;
 mod image_volumes;
 mod resize;
 mod sandbox;

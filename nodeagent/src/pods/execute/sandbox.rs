@@ -12,7 +12,7 @@ use super::super::message::{Done, Failure};
 use super::super::{cgroups, dns, host_ports, security};
 use super::Job;
 use crate::fairness::throttled;
-use crate::runtime::{PodDetails, PodIdentity, PortMapping, Protocol, Resources, SandboxSpec};
+use crate::runtime::{self, PodDetails, PodIdentity, PortMapping, Protocol, Resources, SandboxSpec};
 use crate::spec::{self, Role};
 use crate::volumes::kernel;
 
@@ -30,6 +30,8 @@ impl Job {
                 _ => {}
             }
         }
+        // containerd may have forgotten containers that still run.
+        self.context.runtime.empty_cgroup(&self.cgroup()).await.map_err(|error| self.no_sandbox(error))?;
         self.provide_devices().await?;
         let handler = self.runtime_handler().await.map_err(|error| self.no_sandbox(error))?;
         let spec = SandboxSpec { handler, ..self.sandbox_spec(attempt) };
@@ -80,19 +82,26 @@ impl Job {
         Failure::new(message)
     }
 
+    pub(super) fn not_killed(&self, error: runtime::Error) -> Failure {
+        self.events.pod_warning("FailedKillPod", &format!("error killing pod: {error}"));
+        error.into()
+    }
+
+    /// The sandbox knows it also for a pod whose spec is lost.
+    pub(super) fn cgroup(&self) -> String {
+        let of_sandbox = self.sandbox.as_ref().map(|sandbox| sandbox.cgroup_parent.clone());
+        of_sandbox.unwrap_or_else(|| cgroups::parent(&self.context.node.cgroup_root, &self.pod))
+    }
+
     pub(super) async fn stop_sandbox(&self, id: Option<String>) -> Result<Done, Failure> {
         if let Some(id) = &id {
             match self.context.runtime.stop_sandbox(id).await {
-                Err(error) if !error.is_not_found() => {
-                    self.events.pod_warning("FailedKillPod", &format!("error killing pod: {error}"));
-                    return Err(error.into());
-                }
+                Err(error) if !error.is_not_found() => return Err(self.not_killed(error)),
                 _ => {}
             }
         }
         // A pod that has ended may stay for long, and its volumes and its room are wanted elsewhere.
-        self.release_volumes().await?;
-        self.release_devices().await?;
+        self.release_resources().await?;
         if !spec::is_deleted(&self.pod) {
             self.free_room().await?;
         }

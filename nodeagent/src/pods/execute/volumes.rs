@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use k8s_openapi::api::core::v1::{PersistentVolume, Volume};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
@@ -15,6 +15,7 @@ use crate::csi::Wanted;
 use crate::environment::Budget;
 use crate::environment::fields::Surroundings;
 use crate::resources::quantity_value;
+use crate::runtime::Emptied;
 use crate::volumes::payload::{self, Origin};
 use crate::volumes::{claimed, provision};
 use crate::volumes::{
@@ -34,16 +35,9 @@ enum Source {
     Settled,
 }
 
-/// The pod does not need these mounts itself, so it starts without them. Blocks.
-fn offer_to_backups(pod_directory: &Path, volume: &Volume, local_name: Option<String>) {
-    let Some(path) = volumes::path(pod_directory, volume) else { return };
-    let outcome = match local_name {
-        Some(name) => local_mounts::add(pod_directory, &name, &path),
-        None => local_mounts::mount_for(volumes::kubelet_directory::of_pod(pod_directory), &path),
-    };
-    if let Err(error) = outcome {
-        tracing::warn!(%error, volume = volume.name, "backup agents will not find a local volume in its pod's directory");
-    }
+/// The pod does not need these mounts itself, so it starts without them.
+fn not_offered_to_backups(error: std::io::Error) {
+    tracing::warn!(%error, "backup agents will not find a local volume in its pod's directory");
 }
 
 impl Job {
@@ -91,14 +85,20 @@ impl Job {
                         Source::Ready(target) => volumes::lead_to(&directory, volume, &target)?,
                         Source::Settled => {}
                     }
-                    offer_to_backups(&directory, volume, local_name);
+                    if let Some((name, path)) = local_name.zip(volumes::path(&directory, volume)) {
+                        local_mounts::add(&directory, &name, &path).unwrap_or_else(not_offered_to_backups);
+                    }
                     Ok(())
                 });
                 failed.extend(outcome.err().map(|error| error.to_string()));
             }
             failed
         };
-        let failed = self.turns.take(read, write).await?;
+        let failed = self.warn_while("FailedMount", self.turns.take(read, write)).await?;
+        let root = &self.context.node.root_dir;
+        if declared.iter().any(|volume| volumes::path(&self.directory, volume) == Some(root.join("pods"))) {
+            local_mounts::mount_for_all_pods(root).await.unwrap_or_else(not_offered_to_backups);
+        }
         for message in &failed {
             self.events.pod_warning("FailedMount", message);
         }
@@ -114,13 +114,17 @@ impl Job {
         if let Some(inline) = &volume.csi {
             return Ok((Source::Ready(csi.provide(Wanted::inline(&self.pod, &volume.name, inline)).await?), None));
         }
-        let Some(name) = claim_behind(spec::name(&self.pod), volume) else { return Ok((Source::Pod, None)) };
+        let Some(name) = claim_behind(spec::name(&self.pod), volume) else {
+            self.check_responds(volume, self.foreign_path(volume)).await?;
+            return Ok((Source::Pod, None));
+        };
         // Giving it to the pod's group again would undo the modes that its processes have set.
-        let had_it = claimed::path(&self.directory, volume).is_some_and(|link| link.is_symlink());
+        let had_it = claimed::path(&self.directory, volume).is_some_and(|link| claimed::target(&link).is_some());
         let persistent = self.persistent_volume(volume, &name, had_it).await.map_err(|reason| {
             let claim = format!("{}/{name}", spec::namespace(&self.pod));
             volumes::Error::Claim { volume: volume.name.clone(), claim, reason }
         })?;
+        self.check_responds(volume, claimed::path_on_node(&self.directory, volume, &persistent)).await?;
         self.ensure_directory(volume, &persistent).await?;
         let is_local = persistent.spec.as_ref().is_some_and(|spec| spec.local.is_some());
         let local_name = persistent.metadata.name.clone().filter(|_| is_local);
@@ -158,13 +162,15 @@ impl Job {
         let path = PathBuf::from(&persistent.spec.as_ref()?.local.as_ref()?.path);
         let sandboxes = self.context.runtime.sandboxes().await.ok()?;
         let mut running = sandboxes.iter().filter(|sandbox| sandbox.ready);
-        running.any(|sandbox| directories::links_of(&sandbox.directory).contains(&path)).then_some(path)
+        running
+            .any(|sandbox| directories::links_of(&sandbox.directory).is_ok_and(|links| links.contains(&path)))
+            .then_some(path)
     }
 
-    pub(super) async fn release_volumes(&self) -> Result<(), Failure> {
+    pub(super) async fn release_volumes(&self, _: &Emptied) -> Result<(), Failure> {
         let directory = self.directory.clone();
         let unbind = move || volumes::sub_paths::release(&directory).and_then(|()| local_mounts::release(&directory));
-        let unbound = super::blocking(unbind).await?;
+        let unbound = self.warn_while("FailedUnMount", super::blocking(unbind)).await?;
         unbound.map_err(|error| Failure::new(format!("cannot unmount a subPath or a local volume: {error}")))?;
         let released = self.context.csi.release(spec::uid(&self.pod)).await;
         released.inspect_err(|why| self.events.pod_warning("FailedUnMount", why)).map_err(Failure::new)

@@ -56,6 +56,20 @@ fn a_new_pod_is_brought_up_side_by_side() {
 }
 
 #[test]
+fn a_second_copy_is_killed_before_anything_starts() {
+    let (pod, memory) = (simple("Always"), prepared(&["a"]));
+    let replaced = [sandbox(0, false), sandbox(1, true)];
+    let successor = Container { sandbox_id: "s1".to_owned(), ..running("a", 1) };
+    for observed in [
+        seen(&replaced, &[running("a", 0), successor]),
+        seen(&replaced, &[running("a", 0)]),
+        seen(&[sandbox(0, true)], &[running("a", 0), exited("a", 1, 1, 50)]),
+    ] {
+        assert_eq!(words(&pod, &observed, &memory), ["stop a0 by 100"]);
+    }
+}
+
+#[test]
 fn init_containers_run_in_order_and_before_the_others() {
     let pod = pod(json!({"restartPolicy": "Always", "containers": [{"name": "a", "image": "img"}],
         "initContainers": [{"name": "i", "image": "img"}, {"name": "s", "image": "img", "restartPolicy": "Always"},

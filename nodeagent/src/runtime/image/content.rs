@@ -16,7 +16,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Code;
 
 use crate::runtime::Error;
-use crate::runtime::containerd::{Containerd, Lease, OURS, failed, missing_is_fine};
+use crate::runtime::containerd::{Containerd, LAYER_TIMEOUT, LEASE_TIMEOUT, Lease, OURS, failed, missing_is_fine};
 
 /// Manifests and configs past this size are refused: they are read into memory.
 pub const DOCUMENT_LIMIT: usize = 8 << 20;
@@ -112,7 +112,8 @@ impl Containerd {
 
     async fn sha256_of(&self, digest: &str) -> Result<String, tonic::Status> {
         let request = ReadContentRequest { digest: digest.to_owned(), offset: 0, size: 0 };
-        let (mut stream, mut hasher) = (self.content().read(request).await?.into_inner(), sha2::Sha256::new());
+        let mut stream = self.with_timeout(Some(LAYER_TIMEOUT)).content().read(request).await?.into_inner();
+        let mut hasher = sha2::Sha256::new();
         while let Some(piece) = stream.message().await? {
             hasher.update(piece.data);
         }
@@ -162,7 +163,7 @@ impl Containerd {
     ) -> Result<(), WriteError<E>> {
         let reference = format!("{OURS}{}-{}", blob.digest, super::super::random_id(4));
         let (sender, receiver) = mpsc::channel(2);
-        let mut client = self.content();
+        let mut client = self.with_timeout(Some(LEASE_TIMEOUT)).content();
         let call = client.write(self.leased(ReceiverStream::new(receiver), lease));
         let write = async move {
             let mut responses = call.await?.into_inner();

@@ -24,7 +24,7 @@ use tonic::Code;
 use super::documents::{Config, Descriptor, Manifest, chain_ids};
 use super::tree::{self, Checksums};
 use crate::fairness::KeyedSemaphore;
-use crate::runtime::containerd::{Containerd, Lease, failed, missing_is_fine};
+use crate::runtime::containerd::{Containerd, LAYER_TIMEOUT, Lease, failed, missing_is_fine};
 use crate::runtime::{Error, blocking, random_id};
 
 /// Labels of committed snapshots. The last has the chain ID that the snapshot could not have as its name.
@@ -220,7 +220,12 @@ impl Layers {
         };
         let directory = tree::directory(&mounts);
         let request = ApplyRequest { diff: Some(diff), mounts, ..ApplyRequest::default() };
-        let applied = self.containerd.diff().apply(self.containerd.leased(request, lease)).await;
+        let applied = self
+            .containerd
+            .with_timeout(Some(LAYER_TIMEOUT))
+            .diff()
+            .apply(self.containerd.leased(request, lease))
+            .await;
         let applied = applied.map_err(failed("applying layer"))?.into_inner().applied.unwrap_or_default();
         if applied.digest != layer.diff_id {
             return Err(Error::InvalidSpec(format!("wrong diff id calculated on extraction {:?}", applied.digest)));
@@ -237,7 +242,12 @@ impl Layers {
             labels.extend((name != chain_id).then(|| (REPLACES.to_owned(), chain_id.to_owned())));
             let (snapshotter, key) = (self.snapshotter.clone(), extracted.key.clone());
             let request = CommitSnapshotRequest { snapshotter, name: name.clone(), key, labels };
-            self.containerd.snapshots().commit(self.containerd.leased(request, lease)).await.map(|_| name)
+            self.containerd
+                .with_timeout(Some(LAYER_TIMEOUT))
+                .snapshots()
+                .commit(self.containerd.leased(request, lease))
+                .await
+                .map(|_| name)
         };
         match commit_as(chain_id.to_owned()).await {
             Err(status) if status.code() == Code::AlreadyExists => {

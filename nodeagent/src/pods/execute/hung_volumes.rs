@@ -1,0 +1,67 @@
+//! Volumes whose file system does not respond.
+//!
+//! Work that changes a pod's files cannot be given up while it hangs: it could take effect after the pod was removed. So a call
+//! that changes nothing goes first, with a deadline, and the work begins only if that returns.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::{Container, Volume};
+
+use super::super::message::Failure;
+use super::Job;
+use crate::untrusted::{FILE_SYSTEM_TIMEOUT, blocking_within};
+use crate::volumes::claimed;
+use crate::{spec, volumes};
+
+const WARNING_PERIOD: Duration = Duration::from_secs(60);
+
+impl Job {
+    /// The path of a volume that is not on the agent's own disk or in memory.
+    pub(super) fn foreign_path(&self, volume: &Volume) -> Option<PathBuf> {
+        if let Some(link) = claimed::path(&self.directory, volume) {
+            return Some(claimed::target(&link).unwrap_or(link));
+        }
+        volumes::path(&self.directory, volume).filter(|_| volume.host_path.is_some() || volume.nfs.is_some())
+    }
+
+    /// Fails only if the file system at `path` does not respond. All pods that wait for one path share one thread.
+    pub(super) async fn check_responds(&self, volume: &Volume, path: Option<PathBuf>) -> Result<(), volumes::Error> {
+        let Some(path) = path else { return Ok(()) };
+        let key = path.display().to_string();
+        // NFS and FUSE cache attributes, but ask their server for each statfs(2).
+        let checked = blocking_within(&key, FILE_SYSTEM_TIMEOUT, move || nix::sys::statfs::statfs(&path).is_ok()).await;
+        let pod = (spec::namespace(&self.pod), spec::name(&self.pod));
+        self.context.runtime.damage().set_stalled(pod, &format!("volume {}", volume.name), checked.is_err());
+        checked
+            .map(drop)
+            .map_err(|error| volumes::Error::Refused { volume: volume.name.clone(), reason: error.to_string() })
+    }
+
+    /// runc would hang in such a volume, and with it the shim of all containers of the pod.
+    pub(super) async fn check_mounts_respond(&self, container: &Container) -> Result<(), Failure> {
+        let is_mounted = |name: &str| container.volume_mounts.iter().flatten().any(|mount| mount.name == name);
+        for volume in spec::spec(&self.pod).volumes.as_deref().unwrap_or_default() {
+            if is_mounted(&volume.name)
+                && let Err(error) = self.check_responds(volume, self.foreign_path(volume)).await
+            {
+                self.events.pod_warning("FailedMount", &error.to_string());
+                return Err(Failure::because("CreateContainerError", error.to_string()));
+            }
+        }
+        Ok(())
+    }
+
+    /// Awaits work on the pod's volumes, with a warning for each minute that it takes.
+    pub(super) async fn warn_while<T>(&self, reason: &str, work: impl Future<Output = T>) -> T {
+        let message =
+            "Work on the pod's volumes has taken more than a minute: a file system hangs, or has very many files";
+        let mut work = Box::pin(work);
+        loop {
+            match tokio::time::timeout(WARNING_PERIOD, &mut work).await {
+                Ok(outcome) => return outcome,
+                Err(_) => self.events.pod_warning(reason, message),
+            }
+        }
+    }
+}
