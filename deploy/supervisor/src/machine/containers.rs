@@ -1,33 +1,51 @@
 //! Ends a node's containers by their cgroups, without its agent and without containerd if need be.
 
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
 
+use futures::StreamExt as _;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use tokio::process::Command;
+use tokio::time::timeout;
 
 use crate::cluster::{Cluster, Layout};
 
+const KILL_TIMEOUT: Duration = Duration::from_secs(5);
+/// containerd or a shim may hang. What is not done by then, containerd does when it finds that the shims have been killed.
+const FORGET_TIMEOUT: Duration = Duration::from_secs(15);
+const PARALLEL_DELETIONS: usize = 8;
+
 /// With their shims. `grace` is in seconds.
 pub async fn end_all(layout: &Layout, cluster: &Cluster, node: &str, grace: u32) {
-    let group = cluster.cgroup_root(node);
-    for (signal, seconds) in [(Signal::SIGTERM, grace), (Signal::SIGKILL, 5)] {
-        signal_all(&group, signal);
-        let _ = tokio::time::timeout(Duration::from_secs(seconds.into()), until_empty(&group)).await;
-    }
-    forget_tasks(&layout.containerd_socket(node));
-    end_shims(&layout.containerd_socket(node));
+    let (group, socket) = (cluster.cgroup_root(node), layout.containerd_socket(node));
+    signal_all(&group, Signal::SIGTERM);
+    let _ = timeout(Duration::from_secs(grace.into()), until_empty(&group, None)).await;
+    kill_all(&group).await;
+    let _ = timeout(FORGET_TIMEOUT, forget_tasks(&socket)).await;
+    end_shims(&socket);
 }
 
-async fn until_empty(group: &str) {
+/// Returns the processes that stay, because they wait in the kernel.
+pub async fn kill_all(group: &str) -> Vec<i32> {
+    let _ = timeout(KILL_TIMEOUT, until_empty(group, Some(Signal::SIGKILL))).await;
+    processes_in(group)
+}
+
+/// `signal` is sent again and again, since processes may fork meanwhile.
+async fn until_empty(group: &str, signal: Option<Signal>) {
     while !processes_in(group).is_empty() {
+        if let Some(signal) = signal {
+            signal_all(group, signal);
+        }
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }
 
 fn signal_all(group: &str, signal: Signal) {
-    for pid in processes_in(group) {
+    // A process of another PID namespace is listed as 0, which kill(2) would take for our own process group.
+    for pid in processes_in(group).into_iter().filter(|pid| *pid > 0) {
         let _ = kill(Pid::from_raw(pid), signal);
     }
 }
@@ -67,31 +85,30 @@ fn visit(directory: &Path, action: &mut impl FnMut(&Path)) {
 }
 
 /// Tells containerd to drop the tasks that ended, so that their shims end.
-fn forget_tasks(socket: &Path) {
+async fn forget_tasks(socket: &Path) {
     // `ctr` would wait ten seconds for it.
-    if std::os::unix::net::UnixStream::connect(socket).is_err() {
+    if tokio::net::UnixStream::connect(socket).await.is_err() {
         return;
     }
     let ctr = |arguments: &[&str]| {
         let mut command = Command::new("ctr");
         command.arg("--address").arg(socket).args(["--namespace", "k8s.io"]).args(arguments);
-        command.stderr(Stdio::null()).output()
+        command.stdin(Stdio::null()).kill_on_drop(true).output()
     };
-    let Ok(listed) = ctr(&["tasks", "list", "--quiet"]) else { return };
-    for task in String::from_utf8_lossy(&listed.stdout).lines() {
-        let _ = ctr(&["tasks", "delete", "--force", task]);
-    }
+    let Ok(listed) = ctr(&["tasks", "list", "--quiet"]).await else { return };
+    let tasks: Vec<String> = String::from_utf8_lossy(&listed.stdout).lines().map(str::to_owned).collect();
+    let deletions = futures::stream::iter(tasks).map(|task: String| ctr(&["tasks", "delete", "--force", &task]));
+    deletions.buffer_unordered(PARALLEL_DELETIONS).count().await;
 }
 
-/// Ends shims that still serve this containerd: those of a containerd that was down.
+/// Ends shims that still serve this containerd: those that hang, and those of a containerd that was down.
 fn end_shims(socket: &Path) {
     let socket = socket.display().to_string();
     for entry in std::fs::read_dir("/proc").into_iter().flatten().flatten() {
         let Some(pid) = entry.file_name().to_str().and_then(|name| name.parse::<i32>().ok()) else { continue };
-        let command = std::fs::read(entry.path().join("cmdline")).unwrap_or_default();
-        let mut words = command.split(|byte| *byte == 0).map(String::from_utf8_lossy);
-        let is_shim = words.next().is_some_and(|binary| binary.contains("containerd-shim"));
-        if is_shim && words.any(|word| word == socket) {
+        let read = |file| std::fs::read_to_string(entry.path().join(file)).unwrap_or_default();
+        // To read the command line of just any process would wait for one that hangs in a page fault on a volume.
+        if read("comm").starts_with("containerd-shim") && read("cmdline").split('\0').any(|word| word == socket) {
             let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
         }
     }
