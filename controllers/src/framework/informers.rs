@@ -99,6 +99,7 @@ impl Shared for PersistentVolume {
         };
         InformerOptions::default()
             .index(storage::FREE, class)
+            .index(storage::DISK, |volume| storage::disk_key(volume).into_iter().collect())
             .index(storage::CLAIM, |volume| storage::claim_key(volume).into_iter().collect())
     }
 }

@@ -15,6 +15,15 @@ pub const FREE: &str = "free";
 pub const WAITING: &str = "waiting";
 /// The index of volumes by the claim that they are for, and of pods by the claims that they use, as keys.
 pub const CLAIM: &str = "claim";
+/// The index of CSI volumes by [`disk_key`].
+pub const DISK: &str = "disk";
+pub const CSI_PLUGIN: &str = "kubernetes.io/csi/";
+
+/// The driver and the handle of a CSI volume, as a node's status lists them. Several PersistentVolumes may have the same.
+pub fn disk_key(volume: &PersistentVolume) -> Option<String> {
+    let source = volume.spec.as_ref()?.csi.as_ref()?;
+    Some(format!("{CSI_PLUGIN}{}^{}", source.driver, source.volume_handle))
+}
 
 /// The key of the claim that the volume is for.
 pub fn claim_key(volume: &PersistentVolume) -> Option<String> {

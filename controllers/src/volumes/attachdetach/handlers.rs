@@ -9,9 +9,9 @@ use keelson_client::reference;
 use keelson_client::storage::volume_name;
 use keelson_client::workqueue::WorkQueue;
 
-use super::plan;
+use super::plan::{self, Usage};
 use super::reconcile::{Attachments, Item, NODE};
-use crate::objects::storage::{CLAIM, claims_of_pod};
+use crate::objects::storage::{CLAIM, DISK, claims_of_pod, disk_key};
 use crate::objects::{Pod, meta, pods};
 
 pub async fn follow(known: Arc<Attachments>, queue: WorkQueue<Item>) {
@@ -52,18 +52,24 @@ impl EventHandler {
     }
 
     fn everything(&self) {
-        self.known.volumes.store().values().for_each(|volume| self.volume(volume));
+        let volumes: Vec<_> = self.known.volumes.store().values().cloned().collect();
+        volumes.iter().for_each(|volume| self.volume(volume));
         self.known.attachments.store().values().for_each(|attachment| self.attachment(attachment));
     }
 
     fn named(&self, volume: Option<&str>) {
         if let Some(name) = volume {
             self.queue.add(Item::Volume(name.to_owned()));
+            self.known.volumes.get("", name).iter().for_each(|volume| self.volume(volume));
         }
     }
 
     fn volume(&self, volume: &PersistentVolume) {
-        self.named(plan::source(volume).and(volume.metadata.name.as_deref()));
+        let Some(disk) = disk_key(volume) else { return };
+        for volume in self.known.volumes.by_index(DISK, &disk).iter().map(AsRef::as_ref).chain([volume]) {
+            self.queue.add(Item::Volume(meta::name(&volume.metadata).to_owned()));
+        }
+        self.queue.add(Item::Disk(disk));
     }
 
     fn pod(&self, pod: &Pod) {
@@ -75,6 +81,13 @@ impl EventHandler {
     fn node(&self, event: Event<Node>) {
         if let Event::Applied { old: None, new } = &event {
             self.known.pods.by_index(index::NODE, meta::name(&new.metadata)).iter().for_each(|pod| self.pod(pod));
+        }
+        if let Event::Deleted(last) = &event {
+            for attachment in self.known.attachments.by_index(NODE, meta::name(&last.metadata)) {
+                if Usage::of(&attachment, Some(last)) == Usage::Free {
+                    self.known.left_free.lock().insert(meta::name(&attachment.metadata).to_owned());
+                }
+            }
         }
         self.each(event, |handler, node| {
             let name = meta::name(&node.metadata);
@@ -93,7 +106,7 @@ impl EventHandler {
     /// What became of an attachment.
     fn note(&self, event: &Event<VolumeAttachment>) {
         if let Event::Deleted(gone) = event {
-            self.known.unwanted.lock().remove(meta::name(&gone.metadata));
+            self.known.forget(gone);
         }
         let Event::Applied { old: Some(old), new } = event else { return };
         let Some(volume) = &new.spec.source.persistent_volume_name else { return };

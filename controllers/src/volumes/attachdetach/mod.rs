@@ -1,7 +1,7 @@
 //! The attach/detach controller: a VolumeAttachment for each node on which pods need a volume of a CSI driver.
 //!
 //! The driver's attacher does the work. A volume for one node is never attached to two, and none is taken from a healthy node that
-//! says that it is in use.
+//! says that it is in use. PersistentVolumes with the same driver and handle are one disk.
 
 mod handlers;
 mod plan;

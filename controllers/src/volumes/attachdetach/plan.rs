@@ -6,10 +6,10 @@ use k8s_openapi::api::core::v1::{CSIPersistentVolumeSource, Node, PersistentVolu
 use k8s_openapi::api::storage::v1::VolumeAttachment;
 use sha2::{Digest, Sha256};
 
+use crate::objects::storage::CSI_PLUGIN;
 use crate::objects::{meta, nodes};
 
-const PLUGIN: &str = "kubernetes.io/csi/";
-/// How long a node that is not ready may keep a volume that no pod wants there.
+/// How long a node that is not ready, or was deleted, may keep a volume that no pod wants there.
 pub const TIMEOUT: Duration = Duration::from_secs(6 * 60);
 
 pub fn source(volume: &PersistentVolume) -> Option<&CSIPersistentVolumeSource> {
@@ -21,9 +21,11 @@ pub fn name(driver: &str, handle: &str, node: &str) -> String {
     format!("csi-{:x}", Sha256::digest([handle, driver, node].concat()))
 }
 
-/// As a node's status lists it.
-pub fn unique_name(source: &CSIPersistentVolumeSource) -> String {
-    format!("{PLUGIN}{}^{}", source.driver, source.volume_handle)
+/// Whether the attachment is of this disk. Its name tells that even when its PersistentVolume is gone.
+pub fn is_of(attachment: &VolumeAttachment, disk: &str) -> bool {
+    disk.strip_prefix(CSI_PLUGIN).and_then(|disk| disk.split_once('^')).is_some_and(|(driver, handle)| {
+        name(driver, handle, &attachment.spec.node_name) == meta::name(&attachment.metadata)
+    })
 }
 
 /// Others may make attachments, too, and remove them themselves.
@@ -39,14 +41,33 @@ pub fn is_for_one_node(volume: &PersistentVolume) -> bool {
     !volume.spec.iter().flat_map(|spec| spec.access_modes.iter().flatten()).any(|mode| mode.ends_with("Many"))
 }
 
-/// Whether an attachment may go that no pod has wanted for the time `unwanted`.
-pub fn may_detach(attachment: &str, node: Option<&Node>, unwanted: Duration) -> bool {
-    let Some(node) = node else { return true };
-    let in_use = node.status.iter().flat_map(|status| status.volumes_in_use.iter().flatten());
-    let is_in_use = in_use
-        .filter_map(|unique| unique.strip_prefix(PLUGIN)?.split_once('^'))
-        .any(|(driver, handle)| name(driver, handle, meta::name(&node.metadata)) == attachment);
-    !is_in_use || nodes::is_out_of_service(node) || (!nodes::is_ready(node) && unwanted >= TIMEOUT)
+/// Whether a node may have a disk mounted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Usage {
+    Free,
+    InUse,
+    /// The node has stopped reporting, or its Node was deleted, and its machine may still run.
+    Unknown,
+}
+
+impl Usage {
+    pub fn of(attachment: &VolumeAttachment, node: Option<&Node>) -> Usage {
+        let Some(node) = node else { return Usage::Unknown };
+        let mut in_use = node.status.iter().flat_map(|status| status.volumes_in_use.iter().flatten());
+        if nodes::is_out_of_service(node) || !in_use.any(|disk| is_of(attachment, disk)) {
+            return Usage::Free;
+        }
+        if nodes::is_ready(node) { Usage::InUse } else { Usage::Unknown }
+    }
+
+    /// Whether an attachment may go that no pod has wanted for the time `unwanted`.
+    pub fn allows_detach(self, unwanted: Duration) -> bool {
+        match self {
+            Usage::Free => true,
+            Usage::InUse => false,
+            Usage::Unknown => unwanted >= TIMEOUT,
+        }
+    }
 }
 
 #[cfg(test)]
@@ -57,6 +78,9 @@ mod tests {
 
     #[test]
     fn a_volume_in_use_is_taken_only_from_a_node_that_is_lost() {
+        let mut attachment = VolumeAttachment::default();
+        (attachment.metadata.name, attachment.spec.node_name) = (Some(name("d", "a^b", "n")), "n".to_owned());
+        assert_eq!(Usage::of(&attachment, None), Usage::Unknown);
         for (used, ready, taint, unwanted, may) in [
             ("other", "True", "none", Duration::ZERO, true),
             ("a^b", "True", "none", TIMEOUT, false),
@@ -67,10 +91,10 @@ mod tests {
             let node = json!({
                 "metadata": {"name": "n"},
                 "spec": {"taints": [{"key": taint, "effect": "NoExecute"}]},
-                "status": {"volumesInUse": [format!("{PLUGIN}d^{used}")], "conditions": [{"type": "Ready", "status": ready}]},
+                "status": {"volumesInUse": [format!("{CSI_PLUGIN}d^{used}")], "conditions": [{"type": "Ready", "status": ready}]},
             });
             let node: Node = serde_json::from_value(node).expect("a node");
-            assert_eq!(may_detach(&name("d", "a^b", "n"), Some(&node), unwanted), may, "{used} {ready} {taint}");
+            assert_eq!(Usage::of(&attachment, Some(&node)).allows_detach(unwanted), may, "{used} {ready} {taint}");
         }
     }
 }

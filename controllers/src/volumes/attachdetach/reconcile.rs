@@ -1,6 +1,6 @@
 //! One round for a volume's attachments, or for a node's list of them.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -14,9 +14,9 @@ use keelson_client::{Client, DeleteOptions, Patch, reference};
 use parking_lot::Mutex;
 use serde_json::json;
 
-use super::plan;
+use super::plan::{self, Usage};
 use crate::framework::{Context, Error, Reconciler};
-use crate::objects::storage::CLAIM;
+use crate::objects::storage::{CLAIM, DISK, disk_key};
 use crate::objects::{Pod, meta, pods};
 
 /// Indexes of attachments.
@@ -27,6 +27,9 @@ const AGAIN: Duration = Duration::from_secs(15);
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Item {
+    /// Attaches a disk. One worker does that for all of its PersistentVolumes, or two could choose different nodes.
+    Disk(String),
+    /// Detaches what was attached for a PersistentVolume, which may be gone.
     Volume(String),
     Node(String),
 }
@@ -46,10 +49,12 @@ pub struct Attachments {
     pub volumes: Informer<PersistentVolume>,
     pub drivers: Informer<CSIDriver>,
     pub attachments: Informer<VolumeAttachment>,
-    /// By volume, the attachment that was asked for last, until the cache shows it.
+    /// By disk, the attachment that was asked for last, until the cache shows it.
     asked: Mutex<HashMap<String, String>>,
     /// By attachment, since when no pod wants it.
-    pub unwanted: Mutex<HashMap<String, Instant>>,
+    unwanted: Mutex<HashMap<String, Instant>>,
+    /// The attachments that were not in use when their Node was deleted.
+    pub left_free: Mutex<HashSet<String>>,
 }
 
 impl Attachments {
@@ -65,6 +70,7 @@ impl Attachments {
             attachments: context.informer(),
             asked: Mutex::default(),
             unwanted: Mutex::default(),
+            left_free: Mutex::default(),
         };
         this.pods.synced().await;
         this.nodes.synced().await;
@@ -75,7 +81,7 @@ impl Attachments {
         this
     }
 
-    /// The pods on nodes that need the volume, the oldest first.
+    /// The pods on nodes that need the volume.
     pub fn users(&self, volume: &str) -> Vec<Arc<Pod>> {
         let claim = self.volumes.get("", volume).and_then(|volume| {
             let named = claim_of(&volume)?;
@@ -85,62 +91,102 @@ impl Attachments {
         let Some(claim) = claim.filter(|claim| volume_name(claim) == Some(volume)) else { return Vec::new() };
         let mut users = self.pods.by_index(CLAIM, &meta::key(&claim.metadata));
         users.retain(|pod| !pods::is_finished(pod) && self.nodes.get("", pods::node_name(pod)).is_some());
-        users.sort_by_key(|pod| meta::created(&pod.metadata));
         users
     }
 
-    /// With one that the cache is still to show: overlooking it would attach a disk to two nodes.
-    async fn present(&self, volume: &str) -> Result<Vec<Arc<VolumeAttachment>>, Error> {
-        let mut present = self.attachments.by_index(VOLUME, volume);
-        let asked = self.asked.lock().get(volume).cloned();
-        let unseen = match asked.filter(|name| !present.iter().any(|one| meta::name(&one.metadata) == name)) {
+    /// The pods that need a disk, the oldest first, each with the PersistentVolume by which it does.
+    fn users_of_disk(&self, disk: &str) -> Vec<(Arc<Pod>, Arc<PersistentVolume>)> {
+        let mut users = Vec::new();
+        for volume in self.volumes.by_index(DISK, disk) {
+            users.extend(self.users(meta::name(&volume.metadata)).into_iter().map(|pod| (pod, volume.clone())));
+        }
+        users.sort_by_key(|(pod, _)| meta::created(&pod.metadata));
+        users
+    }
+
+    fn volume_of(&self, attachment: &VolumeAttachment) -> Option<Arc<PersistentVolume>> {
+        self.volumes.get("", attachment.spec.source.persistent_volume_name.as_deref()?)
+    }
+
+    /// Drops what was noted of an attachment while no pod wanted it.
+    pub fn forget(&self, attachment: &VolumeAttachment) {
+        self.unwanted.lock().remove(meta::name(&attachment.metadata));
+        self.left_free.lock().remove(meta::name(&attachment.metadata));
+    }
+
+    /// The attachment that the cache is still to show: overlooking it would attach a disk to two nodes.
+    async fn unseen(&self, disk: &str) -> Result<Option<Arc<VolumeAttachment>>, Error> {
+        let asked = self.asked.lock().get(disk).cloned();
+        let unseen = match asked.filter(|name| self.attachments.get("", name).is_none()) {
             Some(name) => self.client.all::<VolumeAttachment>().find(&name).await?,
             None => None,
         };
-        match unseen.filter(|one| one.spec.source.persistent_volume_name.as_deref() == Some(volume)) {
-            Some(unseen) => present.push(Arc::new(unseen)),
-            None => drop(self.asked.lock().remove(volume)),
+        if unseen.is_none() {
+            self.asked.lock().remove(disk);
         }
-        Ok(present)
+        Ok(unseen.map(Arc::new))
     }
 
-    async fn settle_volume(&self, name: &str) -> Result<Option<Duration>, Error> {
-        let (users, present) = (self.users(name), self.present(name).await?);
-        let mut again = None;
-        for attachment in present.iter().filter(|one| plan::is_ours(one) && one.metadata.deletion_timestamp.is_none()) {
-            if users.iter().any(|pod| pods::node_name(pod) == attachment.spec.node_name) {
-                self.unwanted.lock().remove(meta::name(&attachment.metadata));
-            } else if !self.detach(attachment).await? {
-                again = Some(AGAIN);
-            }
-        }
-        let Some(volume) = self.volumes.get("", name) else { return Ok(again) };
+    async fn settle_disk(&self, disk: &str) -> Result<Option<Duration>, Error> {
+        let (unseen, users) = (self.unseen(disk).await?, self.users_of_disk(disk));
         let needs_none =
             |driver: &str| self.drivers.get("", driver).is_some_and(|it| it.spec.attach_required == Some(false));
-        let Some(source) = plan::source(&volume).filter(|source| !needs_none(&source.driver)) else { return Ok(again) };
+        let source = users.first().and_then(|(_, volume)| plan::source(volume));
+        let Some(source) = source.filter(|source| !needs_none(&source.driver)) else { return Ok(None) };
+        let volumes = self.volumes.by_index(DISK, disk);
+        let named = volumes.iter().flat_map(|volume| self.attachments.by_index(VOLUME, meta::name(&volume.metadata)));
+        let mut present: Vec<_> = named.chain(unseen).collect();
+        if users.iter().all(|(pod, _)| present.iter().any(|one| one.spec.node_name == pods::node_name(pod))) {
+            return Ok(None);
+        }
+        // No index leads to an attachment that has outlived its PersistentVolume, and its end does not queue this disk.
+        let is_orphan = |one: &&Arc<VolumeAttachment>| plan::is_of(one, disk) && !present.contains(one);
+        let orphans: Vec<_> = self.attachments.store().values().filter(is_orphan).cloned().collect();
+        let mut again = (!orphans.is_empty()).then_some(AGAIN);
+        present.extend(orphans);
+
         let mut holders: BTreeSet<&str> = present.iter().map(|one| one.spec.node_name.as_str()).collect();
-        for pod in &users {
-            let node = pods::node_name(pod);
+        let mut is_exclusive =
+            present.iter().any(|one| self.volume_of(one).is_none_or(|volume| plan::is_for_one_node(&volume)));
+        for (pod, volume) in &users {
+            let (node, name) = (pods::node_name(pod), meta::name(&volume.metadata));
             if holders.contains(node) {
                 continue;
             }
-            if !holders.is_empty() && plan::is_for_one_node(&volume) {
-                self.events.warning(&reference(pod.as_ref()), "FailedAttachVolume", taken(name, &users, &holders));
+            if !holders.is_empty() && (is_exclusive || plan::is_for_one_node(volume)) {
+                let others = users.iter().map(|(other, _)| other.as_ref());
+                let others = others.filter(|other| holders.contains(pods::node_name(other)));
+                self.events.warning(&reference(pod.as_ref()), "FailedAttachVolume", taken(name, pod, others));
                 continue;
             }
             let called = plan::name(&source.driver, &source.volume_handle, node);
-            self.asked.lock().insert(name.to_owned(), called.clone());
+            self.asked.lock().insert(disk.to_owned(), called.clone());
             let mut attachment = VolumeAttachment::default();
             attachment.metadata.name = Some(called);
             attachment.spec.attacher.clone_from(&source.driver);
             attachment.spec.node_name = node.to_owned();
             attachment.spec.source.persistent_volume_name = Some(name.to_owned());
             match self.client.all::<VolumeAttachment>().create(&attachment).await {
-                // It may be of another volume for the same disk, and go with that one's pods.
                 Err(error) if error.is_already_exists() => again = Some(AGAIN),
                 outcome => drop(outcome?),
             }
             holders.insert(node);
+            is_exclusive |= plan::is_for_one_node(volume);
+        }
+        Ok(again)
+    }
+
+    async fn settle_volume(&self, name: &str) -> Result<Option<Duration>, Error> {
+        let disk = self.volumes.get("", name).and_then(|volume| disk_key(&volume)).unwrap_or_default();
+        let (users, present) = (self.users_of_disk(&disk), self.attachments.by_index(VOLUME, name));
+        let mut again = None;
+        for attachment in present.iter().filter(|one| plan::is_ours(one) && one.metadata.deletion_timestamp.is_none()) {
+            let has_user = users.iter().any(|(pod, _)| pods::node_name(pod) == attachment.spec.node_name);
+            if has_user && plan::is_of(attachment, &disk) {
+                self.forget(attachment);
+            } else if !self.detach(attachment).await? {
+                again = Some(AGAIN);
+            }
         }
         Ok(again)
     }
@@ -151,7 +197,8 @@ impl Attachments {
         let unwanted = self.unwanted.lock().entry(name.to_owned()).or_insert_with(Instant::now).elapsed();
         // Not the cache's, which may be from before the agent began to mount.
         let node = self.client.all::<Node>().find(&attachment.spec.node_name).await?;
-        if !plan::may_detach(name, node.as_ref(), unwanted) {
+        let was_left_free = node.is_none() && self.left_free.lock().contains(name);
+        if !was_left_free && !Usage::of(attachment, node.as_ref()).allows_detach(unwanted) {
             return Ok(false);
         }
         let this_one = DeleteOptions::of_uid(meta::uid(&attachment.metadata));
@@ -165,8 +212,8 @@ impl Attachments {
         let attached: BTreeSet<String> = attachments
             .iter()
             .filter(|one| plan::is_attached(one))
-            .filter_map(|one| self.volumes.get("", one.spec.source.persistent_volume_name.as_deref()?))
-            .filter_map(|volume| plan::source(&volume).map(plan::unique_name))
+            .filter_map(|one| self.volume_of(one))
+            .filter_map(|volume| disk_key(&volume))
             .collect();
         let listed = node.status.iter().flat_map(|status| status.volumes_attached.iter().flatten());
         if !listed.map(|volume| &volume.name).eq(&attached) {
@@ -180,12 +227,15 @@ impl Attachments {
     }
 }
 
-fn taken(volume: &str, users: &[Arc<Pod>], holders: &BTreeSet<&str>) -> String {
-    let others = users.iter().filter(|pod| holders.contains(pods::node_name(pod)));
-    let others: Vec<&str> = others.map(|pod| meta::name(&pod.metadata)).collect();
-    let why = match others.is_empty() {
-        true => "exclusively attached to one node and can't be attached to another".to_owned(),
-        false => format!("used by pod(s) {}", others.join(", ")),
+/// Upstream's message, which names no pod of another namespace.
+fn taken<'a>(volume: &str, pod: &Pod, others: impl Iterator<Item = &'a Pod>) -> String {
+    let (own, foreign): (Vec<_>, Vec<_>) = others.partition(|other| other.metadata.namespace == pod.metadata.namespace);
+    let names = own.iter().map(|other| meta::name(&other.metadata)).collect::<Vec<_>>().join(", ");
+    let why = match (own.len(), foreign.len()) {
+        (0, 0) => "exclusively attached to one node and can't be attached to another".to_owned(),
+        (_, 0) => format!("used by pod(s) {names}"),
+        (0, count) => format!("used by {count} pod(s) in different namespaces"),
+        (_, count) => format!("used by pod(s) {names} and {count} pod(s) in different namespaces"),
     };
     format!("Multi-Attach error for volume {volume:?} Volume is already {why}")
 }
@@ -195,6 +245,7 @@ impl Reconciler for Attachments {
 
     async fn reconcile(&self, item: &Item) -> Result<Option<Duration>, Error> {
         match item {
+            Item::Disk(disk) => self.settle_disk(disk).await,
             Item::Volume(name) => self.settle_volume(name).await,
             Item::Node(name) => self.settle_node(name).await.map(|()| None),
         }
