@@ -13,6 +13,7 @@ use keelson_process::BoxError;
 use serde_json::json;
 
 use crate::context::Context;
+use crate::untrusted::blocking_within;
 use crate::volumes::directories::Directories;
 use crate::volumes::provision;
 
@@ -115,15 +116,19 @@ fn is_wanted(volume: &PersistentVolume) -> bool {
     }
 }
 
-/// False while a pod still has the directory.
+/// False while a pod still has the directory, or its removal takes long.
 async fn remove(context: &Context, directories: &Directories, volume: &PersistentVolume) -> Result<bool, String> {
     let (removing, doomed) = (directories.clone(), volume.clone());
-    let removed = crate::untrusted::blocking(move || removing.remove(&doomed)).await;
-    let removed = removed.map_err(|error| error.to_string())?;
+    let name = volume.metadata.name.as_deref().unwrap_or_default();
+    let removed =
+        match blocking_within(&format!("the removal of {name}"), AGAIN, move || removing.remove(&doomed)).await {
+            // The removal goes on, and the other volumes do not wait for it.
+            Err(error) if error.kind() == std::io::ErrorKind::TimedOut => return Ok(false),
+            outcome => outcome.map_err(|error| error.to_string())?,
+        };
     if !removed.map_err(|failure| failure.to_string())? {
         return Ok(false);
     }
-    let name = volume.metadata.name.as_deref().unwrap_or_default();
     let others = volume.metadata.finalizers.iter().flatten().filter(|finalizer| *finalizer != FINALIZER);
     let metadata =
         json!({"resourceVersion": volume.metadata.resource_version, "finalizers": others.collect::<Vec<_>>()});

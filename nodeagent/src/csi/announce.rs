@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::storage::v1::CSINode;
-use keelson_client::{Error, Patch};
+use keelson_client::Patch;
 use keelson_process::BoxError;
 use serde_json::{Value, json};
 
@@ -14,16 +14,28 @@ use super::driver::Driver;
 const NODE_IDS: &str = "csi.volume.kubernetes.io/nodeid";
 
 impl Csi {
-    pub(super) async fn report_uses(&self) -> Result<(), Error> {
+    pub(super) async fn report_uses(&self) -> Result<(), BoxError> {
         let mut reported = self.reported.lock().await;
-        let names: BTreeSet<String> = {
+        // Unknown while a request is under way, which may be given up.
+        let (listed, is_certain) = match reported.take() {
+            Some(listed) => (listed, true),
+            None => {
+                let status = self.client.all::<Node>().get(&self.node).await?.status;
+                (status.and_then(|status| status.volumes_in_use).unwrap_or_default(), false)
+            }
+        };
+        let mut names: BTreeSet<String> = {
             let uses = self.uses.lock();
             let attached = uses.values().filter(|used| !used.record.attachment.is_empty());
             attached.map(|used| used.record.unique_name()).collect()
         };
+        for name in &listed {
+            if !names.contains(name) && self.may_be_mounted(name)? {
+                names.insert(name.clone());
+            }
+        }
         let names = Vec::from_iter(names);
-        // Unknown while the request is under way, which may be given up.
-        if reported.take().as_ref() != Some(&names) {
+        if !is_certain || listed != names {
             let patch = Patch::Merge(json!({"status": {"volumesInUse": names}}));
             self.client.all::<Node>().patch_status(&self.node, &patch).await?;
         }

@@ -3,19 +3,22 @@
 //! A volume comes to a pod by `in use → attached → written down → staged → published`, and leaves by the same steps backwards.
 //! The node calls it in use before it reads the attachment, so the controller never detaches what is being mounted. The
 //! record is on disk before the driver hears of it, so an agent that was killed knows what to undo. Drivers take every call twice,
-//! so all else is kept in memory and done again after a restart.
+//! so all else is kept in memory and done again after a restart. A volume has left when the kernel shows no mount of it, whatever its
+//! driver responds.
 
 mod announce;
 mod driver;
 mod expand;
 mod messages;
+mod mounts;
 mod publish;
 mod record;
 mod registration;
 mod release;
+mod unknown;
 mod wanted;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,12 +28,13 @@ use keelson_client::Client;
 use keelson_client::events::EventRecorder;
 use keelson_process::BoxError;
 use parking_lot::Mutex;
-use tokio::sync::{Notify, OwnedMutexGuard, watch};
+use tokio::sync::{Notify, OwnedSemaphorePermit, watch};
 
+use crate::fairness::KeyedSemaphore;
 use crate::volumes::tokens::Tokens;
 use driver::Driver;
 use messages::Texts;
-use record::Record;
+use record::{Found, Key, Record};
 pub use wanted::Wanted;
 
 /// Drivers register within this after the agent's start, so until then it is no news that one is missing.
@@ -44,10 +48,11 @@ pub struct Csi {
     node: String,
     /// By name.
     drivers: watch::Sender<BTreeMap<String, Arc<Driver>>>,
-    /// By the pod's uid and the record's name.
-    uses: Mutex<BTreeMap<(String, String), Use>>,
+    uses: Mutex<BTreeMap<Key, Use>>,
+    /// Volumes that an earlier agent left without a readable record.
+    unknown: Mutex<BTreeSet<Key>>,
     /// A driver gets one call at a time about a volume.
-    turns: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>,
+    turns: KeyedSemaphore,
     /// The node's `volumesInUse`, if it is known.
     reported: tokio::sync::Mutex<Option<Vec<String>>>,
     reminder: Notify,
@@ -58,6 +63,8 @@ pub struct Csi {
 struct Use {
     record: Record,
     is_published: bool,
+    /// The driver published it by a mount. Some only write files, or make a device.
+    was_mounted: bool,
     /// The size that it is known to have on this node.
     bytes: i64,
     /// There is more to do that no change in the API will bring up.
@@ -76,7 +83,13 @@ impl Csi {
         for folder in ["pods", "plugins", crate::plugins::registry::FOLDER] {
             std::fs::create_dir_all(root.join(folder))?;
         }
-        let uses = Record::all(root).into_iter().map(|record| (key(&record), Use { record, ..Use::default() }));
+        let (mut uses, mut unknown) = (BTreeMap::new(), BTreeSet::new());
+        for (key, found) in Record::all(root)? {
+            match found {
+                Found::Recorded(record) => drop(uses.insert(key, Use { record, ..Use::default() })),
+                Found::Unknown => drop(unknown.insert(key)),
+            }
+        }
         Ok(Csi {
             client,
             recorder,
@@ -84,8 +97,9 @@ impl Csi {
             root: root.to_owned(),
             node: node.to_owned(),
             drivers: watch::Sender::default(),
-            uses: Mutex::new(uses.collect()),
-            turns: Mutex::default(),
+            uses: Mutex::new(uses),
+            unknown: Mutex::new(unknown),
+            turns: KeyedSemaphore::new(1),
             reported: tokio::sync::Mutex::default(),
             reminder: Notify::new(),
         })
@@ -111,13 +125,8 @@ impl Csi {
         }
     }
 
-    async fn turn(&self, record: &Record) -> OwnedMutexGuard<()> {
-        let turn = {
-            let mut turns = self.turns.lock();
-            turns.retain(|_, turn| Arc::strong_count(turn) > 1);
-            turns.entry(record.unique_name()).or_default().clone()
-        };
-        turn.lock_owned().await
+    async fn turn(&self, record: &Record) -> OwnedSemaphorePermit {
+        self.turns.acquire(&record.unique_name()).await
     }
 
     async fn secrets(&self, reference: Option<&SecretReference>) -> Result<Texts, BoxError> {
@@ -133,6 +142,6 @@ impl Csi {
     }
 }
 
-fn key(record: &Record) -> (String, String) {
+fn key(record: &Record) -> Key {
     (record.pod_uid.clone(), record.name.clone())
 }

@@ -1,22 +1,29 @@
 //! A volume's way to a pod.
 
-use std::path::PathBuf;
+use std::io;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use k8s_openapi::api::storage::v1::{CSIDriver, VolumeAttachment};
+use keelson_files::{Durable, Volatile};
 use keelson_process::BoxError;
 use serde_json::{Map, Value, json};
 
 use super::driver::Driver;
 use super::messages::{Ability, Publish, Stage, Texts, VolumeCapability};
+use super::mounts::MountPoints;
 use super::record::{Lifecycle, Mode, Record};
 use super::{Csi, Use, Wanted, key};
+use crate::untrusted::{FILE_SYSTEM_TIMEOUT, blocking_within, if_found};
 use crate::volumes::payload::TokenRequest;
 use crate::volumes::{self, Error, ownership};
 
 /// After this long without an attachment the pod gets an event.
 const ATTACH_TIMEOUT: Duration = Duration::from_secs(120);
+/// A larger volume goes on being given to its fsGroup, and the pod's next attempt waits for that.
+const OWNERSHIP_TIMEOUT: Duration = Duration::from_secs(120);
 const TOKENS: &str = "csi.storage.k8s.io/serviceAccount.tokens";
 
 #[derive(Clone, Copy)]
@@ -45,6 +52,7 @@ impl Csi {
     /// Gives the pod its volume, or brings it up to date, and says where it is. May be given up at any point.
     pub async fn provide(self: &Arc<Self>, mut wanted: Wanted) -> Result<PathBuf, Error> {
         let target = wanted.record.target(&self.root);
+        self.notice_unmounted().map_err(|error| Step::Publish.failed(&wanted.record, error))?;
         let known = self.uses.lock().get(&key(&wanted.record)).cloned().unwrap_or_default();
         if known.is_published && !known.is_due && !wanted.has_grown(known.bytes) {
             return Ok(target);
@@ -52,9 +60,7 @@ impl Csi {
         let rules = self.client.all::<CSIDriver>().find(&wanted.record.driver_name).await;
         let rules = rules.map_err(|error| Step::Publish.failed(&wanted.record, error))?.map(|driver| driver.spec);
         wanted.heed(rules, &self.node).map_err(|why| Step::Publish.failed(&wanted.record, why))?;
-        let record = wanted.record.clone();
-        let fresh = Use { record: record.clone(), bytes: wanted.bytes, ..Use::default() };
-        self.uses.lock().entry(key(&record)).or_insert(fresh).is_due = true;
+        let record = self.begin_use(&mut wanted);
         let first = if wanted.is_inline() { Step::Publish } else { Step::Stage };
         let driver = self.driver(&record.driver_name).await.map_err(|why| first.failed(&record, why))?;
         self.note(&record, |used| used.is_due = used.is_published);
@@ -68,6 +74,31 @@ impl Csi {
         });
         calls.await.map_err(|error| Step::Publish.failed(&record, error))??;
         Ok(target)
+    }
+
+    fn begin_use(&self, wanted: &mut Wanted) -> Record {
+        let mut uses = self.uses.lock();
+        wanted.record.share_staging(uses.values().map(|used| &used.record));
+        let fresh = Use { record: wanted.record.clone(), bytes: wanted.bytes, ..Use::default() };
+        let used = uses.entry(key(&wanted.record)).or_insert(fresh);
+        used.is_due = true;
+        wanted.record.staged_as.clone_from(&used.record.staged_as);
+        wanted.record.clone()
+    }
+
+    /// A volume that has lost its mount is published anew, or the next container would write to the node's own disk.
+    pub(super) fn notice_unmounted(&self) -> io::Result<()> {
+        // The table is read under the lock, so that it is newer than every publication.
+        let mut uses = self.uses.lock();
+        if uses.is_empty() {
+            return Ok(());
+        }
+        let mounts = MountPoints::read(&self.root)?;
+        for used in uses.values_mut().filter(|used| used.is_published && used.was_mounted) {
+            used.is_published = mounts.has(&used.record.target(&self.root));
+            used.is_due |= !used.is_published;
+        }
+        Ok(())
     }
 
     /// Waits until the volume is attached, and gives what the driver's controller has to tell its node.
@@ -127,7 +158,7 @@ impl Csi {
         let staging = record.staging(&self.root);
         if self.uses.lock().values().any(|other| other.is_published && other.record.staging(&self.root) == staging) {
             // The pod may be the last to have it, and then has to unstage it.
-            return self.save(record).await;
+            return Ok(self.save(record).await?);
         }
         let request = Stage {
             volume_id: record.volume_handle.clone(),
@@ -137,7 +168,7 @@ impl Csi {
             secrets: self.secrets(wanted.source.node_stage_secret_ref.as_ref()).await?,
             volume_context: wanted.source.volume_attributes.clone().unwrap_or_default(),
         };
-        std::fs::create_dir_all(&staging)?;
+        on_volume(&staging, FILE_SYSTEM_TIMEOUT, std::fs::create_dir_all).await??;
         self.on_record(driver, record, "NodeStageVolume", &request, &request.secrets).await
     }
 
@@ -159,25 +190,35 @@ impl Csi {
             let map = if are_secret { &mut request.secrets } else { &mut request.volume_context };
             map.insert(TOKENS.to_owned(), tokens);
         }
+        // A mount is given to the fsGroup once: what the pod's processes make of modes stays when the agent restarts.
+        let given = target.with_file_name("given");
+        if !MountPoints::read(&self.root)?.has(&target) {
+            Volatile.remove(&given)?;
+        }
         self.on_record(driver, record, "NodePublishVolume", &request, &request.secrets).await?;
-        let mounted = target.clone();
-        if !crate::untrusted::blocking(move || mounted.exists()).await? {
+        let is_mounted = MountPoints::read(&self.root)?.has(&target);
+        self.note(record, |used| used.was_mounted = is_mounted);
+        let Some(root) = if_found(on_volume(&target, FILE_SYSTEM_TIMEOUT, std::fs::metadata).await?)? else {
             let why = "the driver has mounted nothing that the node can see: it needs mountPropagation: Bidirectional";
             return Err(why.into());
-        }
-        // Once for a pod: what its processes make of modes stays when the agent restarts.
-        let given = target.with_file_name("given");
-        if wanted.follows_group() && !driver.can(Ability::MountGroup) && !given.exists() {
+        };
+        let group =
+            volumes::fs_group(&wanted.pod).filter(|_| wanted.follows_group() && !driver.can(Ability::MountGroup));
+        // The driver may also have replaced the mount within its call.
+        if group.is_some_and(|group| root.gid() != group || !given.exists()) {
             let pod = wanted.pod.clone();
-            crate::untrusted::blocking(move || ownership::give_to_pod(&target, &pod)).await??;
-            crate::untrusted::blocking(move || keelson_files::Durable.write(&given, b"", 0o644)).await??;
+            let give = move |target: PathBuf| -> Result<(), BoxError> {
+                ownership::give_to_pod(&target, &pod)?;
+                Ok(Durable.write(&given, b"", 0o644)?)
+            };
+            on_volume(&target, OWNERSHIP_TIMEOUT, give).await??;
         }
         Ok(())
     }
 
-    async fn save(&self, record: &Record) -> Result<(), BoxError> {
+    pub(super) async fn save(&self, record: &Record) -> io::Result<()> {
         let (record, root) = (record.clone(), self.root.clone());
-        Ok(crate::untrusted::blocking(move || record.save(&root)).await??)
+        crate::untrusted::blocking(move || record.save(&root)).await?
     }
 
     /// A call that will have to be undone. A first one that is refused outright leaves nothing that holds the pod back.
@@ -189,11 +230,14 @@ impl Csi {
         request: &impl prost::Message,
         secrets: &Texts,
     ) -> Result<(), BoxError> {
-        let is_first = !record.is_saved(&self.root);
+        let is_first = !record.is_saved(&self.root)?;
         self.save(record).await?;
         let outcome = driver.tell(method, request, secrets).await;
         if is_first && outcome.as_ref().is_err_and(|error| error.is_final()) {
-            record.remove(&self.root)?;
+            let mounts = MountPoints::read(&self.root)?;
+            if !mounts.has(&record.staging(&self.root)) && !mounts.has(&record.target(&self.root)) {
+                record.remove(&self.root)?;
+            }
         }
         Ok(outcome?)
     }
@@ -209,6 +253,16 @@ impl Csi {
         }
         Ok((!tokens.is_empty()).then(|| Value::Object(tokens).to_string()))
     }
+}
+
+/// Works on a path at which a driver may have mounted something that hangs.
+async fn on_volume<T: Send + 'static>(
+    path: &Path,
+    timeout: Duration,
+    work: impl FnOnce(PathBuf) -> T + Send + 'static,
+) -> io::Result<T> {
+    let owned = path.to_owned();
+    blocking_within(&path.to_string_lossy(), timeout, move || work(owned)).await
 }
 
 pub(super) fn capability(driver: &Driver, wanted: &Wanted) -> VolumeCapability {

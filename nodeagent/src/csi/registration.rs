@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::stream::{FuturesUnordered, StreamExt as _};
 use k8s_openapi::api::core::v1::Node;
 use keelson_client::informer::Informer;
 use keelson_process::{Backoff, BoxError, Shutdown};
@@ -18,7 +19,7 @@ use crate::watch_file::DirectoryWatch;
 /// Between scans when nothing happens; also between two publications for a driver that asks for them.
 const PERIOD: Duration = Duration::from_secs(60);
 const FIRST_RETRY: Duration = Duration::from_millis(100);
-/// A plugin that hangs keeps the others waiting for no longer.
+/// A plugin that hangs keeps those that come after it waiting for no longer.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Default)]
@@ -75,13 +76,15 @@ impl Csi {
         let is_stale = known.plugins.len() < before || known.announced.as_ref() != Some(&node_uid);
         let new: Vec<Socket> =
             sockets.difference(&known.others).filter(|socket| !known.plugins.contains_key(socket)).cloned().collect();
-        let met = futures::future::join_all(new.iter().map(|(_, path)| timeout(TIMEOUT, self.meet(path)))).await;
+        let meet = |socket: Socket| async move { (timeout(TIMEOUT, self.meet(&socket.1)).await, socket) };
+        let mut met: FuturesUnordered<_> = new.into_iter().map(meet).collect();
         let mut is_settled = true;
-        for (socket, driver) in new.iter().zip(met) {
+        self.offer(known);
+        while let Some((driver, socket)) = met.next().await {
             let outcome = match driver {
-                Ok(Ok(Some(driver))) => self.admit(known, socket, driver).await,
+                Ok(Ok(Some(driver))) => self.admit(known, &socket, driver).await,
                 Ok(Ok(None)) => {
-                    known.others.insert(socket.clone());
+                    known.others.insert(socket);
                     continue;
                 }
                 Ok(Err(why)) => Err(why),
@@ -94,7 +97,6 @@ impl Csi {
             }
             registry::notify(&socket.1, error).await;
         }
-        self.drivers.send_replace(known.plugins.values().map(|driver| (driver.name.clone(), driver.clone())).collect());
         let told = async {
             if is_stale {
                 known.announced = None;
@@ -102,7 +104,9 @@ impl Csi {
                 self.announce(&by_name(known)).await?;
                 known.announced = Some(node_uid);
             }
-            self.report_uses().await.map_err(BoxError::from)
+            self.notice_unmounted()?;
+            self.identify().await?;
+            self.report_uses().await
         };
         let told = told.await.inspect_err(|error| tracing::warn!(%error, "cannot report the node's CSI drivers yet"));
         is_settled && told.is_ok()
@@ -129,7 +133,12 @@ impl Csi {
         self.announce(&drivers).await?;
         tracing::info!(driver = driver.name, "a CSI driver has registered");
         known.plugins.insert(socket.clone(), Arc::new(driver));
+        self.offer(known);
         Ok(())
+    }
+
+    fn offer(&self, known: &Known) {
+        self.drivers.send_replace(known.plugins.values().map(|driver| (driver.name.clone(), driver.clone())).collect());
     }
 }
 

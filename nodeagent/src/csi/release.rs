@@ -1,22 +1,31 @@
 //! A volume's way back from a pod that has ended.
 
+use std::path::Path;
+
 use keelson_process::BoxError;
 use tonic::Code;
 
 use super::driver::Driver;
 use super::messages::Undo;
+use super::mounts::MountPoints;
 use super::record::{Mode, Record};
 use super::{Csi, key};
 
 impl Csi {
     /// Takes all volumes from a pod of which nothing runs. Until this succeeds the pod's directory may hold their data.
     pub async fn release(&self, pod_uid: &str) -> Result<(), String> {
+        let failed = |name: &str, why: BoxError| format!("UnmountVolume.TearDown failed for volume {name:?} : {why}");
+        let unknown = || self.unknown.lock().iter().find(|(uid, _)| uid == pod_uid).map(|(_, name)| name.clone());
+        if let Some(name) = unknown() {
+            self.identify().await.map_err(|error| failed(&name, error.into()))?;
+        }
         let mut records: Vec<Record> = self.uses.lock().values().map(|used| used.record.clone()).collect();
         records.retain(|record| record.pod_uid == pod_uid);
-        let mut outcome = Ok(());
+        let advice = "its vol_data.json is damaged or missing, so its driver is unknown: unmount it on the node";
+        let mut outcome = unknown().map_or(Ok(()), |name| Err(failed(&name, advice.into())));
         for record in &records {
             if let Err(why) = self.release_one(record).await {
-                outcome = Err(format!("UnmountVolume.TearDown failed for volume {:?} : {why}", record.name));
+                outcome = Err(failed(&record.name, why));
             }
         }
         if !records.is_empty()
@@ -32,12 +41,18 @@ impl Csi {
         self.note(record, |used| (used.is_published, used.is_due) = (false, false));
         let (target, staging) = (record.target(&self.root), record.staging(&self.root));
         let shares = |other: &Record| other != record && other.staging(&self.root) == staging;
-        let is_last = !self.uses.lock().values().any(|used| shares(&used.record) && used.record.is_saved(&self.root));
-        if record.is_saved(&self.root) {
+        let others: Vec<Record> = self.uses.lock().values().map(|used| used.record.clone()).filter(shares).collect();
+        let mounts = MountPoints::read(&self.root)?;
+        let has_volume = |one: &Record| one.is_saved(&self.root).map(|is| is || mounts.has(&one.target(&self.root)));
+        let mut is_last = !self.unknown.lock().iter().any(|(_, name)| *name == record.name);
+        for other in &others {
+            is_last &= !has_volume(other)?;
+        }
+        if has_volume(record)? || (is_last && mounts.has(&staging)) {
             let driver = self.driver(&record.driver_name).await?;
-            undo(&driver, "NodeUnpublishVolume", record, driver.sees(&target)).await?;
-            if let Some(path) = self.staging_path(&driver, record).filter(|_| is_last) {
-                undo(&driver, "NodeUnstageVolume", record, path).await?;
+            self.undo(&driver, "NodeUnpublishVolume", record, &target).await?;
+            if is_last && self.staging_path(&driver, record).is_some() {
+                self.undo(&driver, "NodeUnstageVolume", record, &staging).await?;
             }
             record.remove(&self.root)?;
         }
@@ -51,12 +66,19 @@ impl Csi {
         self.uses.lock().remove(&key(record));
         Ok(())
     }
-}
 
-async fn undo(driver: &Driver, method: &str, record: &Record, path: String) -> Result<(), BoxError> {
-    match driver.tell(method, &Undo { volume_id: record.volume_handle.clone(), path }, &Default::default()).await {
-        // An inline volume ends with the first such call, and the agent may have been killed before it heard so.
-        Err(error) if error.code != Code::NotFound => Err(error.into()),
-        _ => Ok(()),
+    /// Succeeds only when nothing is mounted at `path` any more.
+    async fn undo(&self, driver: &Driver, method: &str, record: &Record, path: &Path) -> Result<(), BoxError> {
+        let request = Undo { volume_id: record.volume_handle.clone(), path: driver.sees(path) };
+        let response = match driver.tell(method, &request, &Default::default()).await {
+            Ok(()) => "success".to_owned(),
+            // An inline volume ends with the first such call, and the agent may have been killed before it heard so.
+            Err(error) if error.code == Code::NotFound => error.to_string(),
+            Err(error) => return Err(error.into()),
+        };
+        if MountPoints::read(&self.root)?.has(path) {
+            return Err(format!("{} is still mounted after {method} returned {response}", path.display()).into());
+        }
+        Ok(())
     }
 }

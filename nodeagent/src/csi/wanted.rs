@@ -38,17 +38,9 @@ impl Wanted {
         let described = persistent.spec.as_ref()?;
         let source = described.csi.clone()?;
         let by_pod = volume.persistent_volume_claim.as_ref().and_then(|claim| claim.read_only);
-        let record = Record {
-            pod_uid: spec::uid(pod).to_owned(),
-            name: persistent.metadata.name.clone()?,
-            driver_name: source.driver.clone(),
-            volume_handle: source.volume_handle.clone(),
-            volume_mode: if described.volume_mode.as_deref() == Some("Block") { Mode::Block } else { Mode::Filesystem },
-            ..Record::default()
-        };
         Some(Wanted {
             pod: pod.clone(),
-            record,
+            record: Record::of(spec::uid(pod), persistent)?,
             read_only: by_pod == Some(true) || source.read_only == Some(true),
             source,
             access_modes: described.access_modes.clone().unwrap_or_default(),
@@ -86,7 +78,7 @@ impl Wanted {
 
     /// Takes in the driver's CSIDriver. Pods may name a driver themselves only if that allows it.
     pub(super) fn heed(&mut self, rules: Option<CSIDriverSpec>, node: &str) -> Result<(), String> {
-        let Record { driver_name: driver, volume_handle: handle, volume_lifecycle_mode: mode, .. } = &self.record;
+        let Record { driver_name: driver, volume_lifecycle_mode: mode, .. } = &self.record;
         let mode = format!("{mode:?}");
         let refused = |why: &str| Err(format!("volume mode {mode:?} not supported by driver {driver} ({why})"));
         match rules.as_ref().and_then(|rules| rules.volume_lifecycle_modes.as_ref()) {
@@ -96,7 +88,7 @@ impl Wanted {
         }
         self.rules = rules.unwrap_or_default();
         if !self.is_inline() && self.rules.attach_required != Some(false) {
-            self.record.attachment = hashed_name(&[handle, driver, node]);
+            self.record.attach_to(node);
         }
         Ok(())
     }
