@@ -8,7 +8,8 @@
 //! there is without waiting for the end of the line).
 //!
 //! It ends when both outputs have ended, or on SIGTERM after taking what is in the pipes. A full disk loses lines and
-//! never stops the container.
+//! never stops the container. A file that was deleted, moved or truncated is noticed before the next write, and made anew
+//! with its directories. Only a file without any permissions in its place is left alone: that is how the agent discards a log.
 
 #![no_std]
 #![no_main]
@@ -38,7 +39,9 @@ struct Stream {
 struct Log {
     path: [u8; PATH_LIMIT],
     path_length: usize,
+    /// Negative while the file cannot be opened.
     descriptor: i32,
+    identity: (u64, u64),
     size: u64,
     max_bytes: u64,
     max_files: u64,
@@ -48,8 +51,15 @@ static mut STREAMS: [Stream; 2] = [
     Stream { descriptor: STDOUT, tag: b"stdout", buffer: [0; PREFIX + LINE_LIMIT + 1], length: 0, open: true },
     Stream { descriptor: STDERR, tag: b"stderr", buffer: [0; PREFIX + LINE_LIMIT + 1], length: 0, open: true },
 ];
-static mut LOG: Log =
-    Log { path: [0; PATH_LIMIT], path_length: 0, descriptor: -1, size: 0, max_bytes: 0, max_files: 1 };
+static mut LOG: Log = Log {
+    path: [0; PATH_LIMIT],
+    path_length: 0,
+    descriptor: -1,
+    identity: (0, 0),
+    size: 0,
+    max_bytes: 0,
+    max_files: 1,
+};
 static mut CHUNK: [u8; 8 * 1024] = [0; 8 * 1024];
 
 fn run(arguments: sys::Arguments) -> i32 {
@@ -68,9 +78,10 @@ fn run(arguments: sys::Arguments) -> i32 {
         }
         index += 2;
     }
-    if log.path_length == 0 || !log.open() {
+    if log.path_length == 0 {
         return 1;
     }
+    log.open();
     let terminate = sys::signal_descriptor(&[sys::SIGTERM]) as i32;
     for stream in streams.iter() {
         sys::set_nonblocking(stream.descriptor);
@@ -118,6 +129,7 @@ impl Stream {
                 }
                 _ => {}
             }
+            log.check();
             self.take(log, &chunk[..count as usize]);
             if partial && self.length > 0 {
                 self.emit(log, b'P');
@@ -177,34 +189,65 @@ impl Log {
         }
     }
 
-    fn open(&mut self) -> bool {
-        let Ok(path) = CStr::from_bytes_until_nul(&self.path) else { return false };
-        let descriptor = sys::open_to_append(path);
-        if descriptor < 0 {
-            return false;
-        }
-        self.descriptor = descriptor as i32;
-        self.size = sys::size_of_file(self.descriptor);
-        true
+    fn name(&self) -> &CStr {
+        CStr::from_bytes_until_nul(&self.path).unwrap_or_default()
     }
 
-    fn write(&mut self, mut line: &[u8]) {
-        if self.max_bytes > 0 && self.size > 0 && self.size + line.len() as u64 > self.max_bytes {
-            self.rotate();
+    /// The earlier file is closed in any case: if it was deleted, it would grow where nobody sees it.
+    fn open(&mut self) {
+        let mut descriptor = sys::open_to_append(self.name());
+        if descriptor == sys::ENOENT {
+            self.make_directories();
+            descriptor = sys::open_to_append(self.name());
         }
-        while !line.is_empty() {
-            match sys::write(self.descriptor, line) {
-                sys::EINTR => {}
-                count if count <= 0 => return,
-                count => {
-                    self.size += count as u64;
-                    line = &line[count as usize..];
-                }
+        sys::close(core::mem::replace(&mut self.descriptor, descriptor as i32));
+        let status = sys::Status::of_file(self.descriptor).unwrap_or_default();
+        (self.identity, self.size) = (status.identity(), status.size());
+    }
+
+    fn make_directories(&mut self) {
+        for end in 1..self.path_length {
+            if self.path[end] == b'/' {
+                // The path is LOGS/POD/CONTAINER/FILE, and LOGS is closed to the machine's other users.
+                let levels_below = self.path[end..self.path_length].iter().filter(|byte| **byte == b'/').count();
+                self.path[end] = 0;
+                sys::make_directory(self.name(), if levels_below == 3 { 0o750 } else { 0o755 });
+                self.path[end] = b'/';
             }
         }
     }
 
-    /// FILE.(n-2) becomes FILE.(n-1), …, FILE becomes FILE.1. Where nothing can be renamed, writing goes on.
+    /// Catches up with what others have done to the file.
+    fn check(&mut self) {
+        match sys::Status::of_path(self.name()) {
+            Some(named) if named.identity() == self.identity => self.size = named.size(),
+            Some(named) if named.permissions() == 0 => {}
+            _ => self.open(),
+        }
+    }
+
+    fn write(&mut self, line: &[u8]) {
+        if self.max_bytes > 0 && self.size > 0 && self.size + line.len() as u64 > self.max_bytes {
+            self.rotate();
+        }
+        let mut written = 0;
+        while written < line.len() {
+            match sys::write(self.descriptor, &line[written..]) {
+                sys::EINTR => {}
+                count if count > 0 => written += count as usize,
+                _ => {
+                    // A line that a full disk has cut short would swallow the next one.
+                    if written > 0 {
+                        sys::truncate(self.descriptor, self.size);
+                    }
+                    return;
+                }
+            }
+        }
+        self.size += written as u64;
+    }
+
+    /// FILE.(n-2) becomes FILE.(n-1), …, FILE becomes FILE.1. If FILE cannot be renamed it is emptied, to keep the limit.
     fn rotate(&mut self) {
         let mut to = [0; PATH_LIMIT];
         let mut from = [0; PATH_LIMIT];
@@ -214,16 +257,14 @@ impl Log {
             self.numbered(&mut from, number - 1);
             if let (Ok(from), Ok(to)) = (CStr::from_bytes_until_nul(&from), CStr::from_bytes_until_nul(&to)) {
                 let outcome = sys::rename(from, to);
-                if outcome < 0 && outcome != sys::ENOENT {
+                if number == 1 && outcome < 0 && outcome != sys::ENOENT && sys::truncate(self.descriptor, 0) {
+                    self.size = 0;
                     return;
                 }
             }
             number -= 1;
         }
-        let before = self.descriptor;
-        if self.open() {
-            sys::close(before);
-        }
+        self.open();
     }
 
     fn numbered(&self, buffer: &mut [u8; PATH_LIMIT], number: u64) {

@@ -14,6 +14,7 @@ pub const SIGCHLD: u32 = 17;
 pub const ENOENT: isize = -2;
 pub const EINTR: isize = -4;
 pub const EAGAIN: isize = -11;
+const AT_FDCWD: usize = -100isize as usize;
 
 #[cfg(target_arch = "x86_64")]
 mod number {
@@ -31,8 +32,11 @@ mod number {
     pub const RENAMEAT: usize = 264;
     pub const PPOLL: usize = 271;
     pub const SIGNALFD4: usize = 289;
-    /// Of st_size in struct stat.
-    pub const STAT_SIZE_OFFSET: usize = 48;
+    pub const FTRUNCATE: usize = 77;
+    pub const MKDIRAT: usize = 258;
+    pub const NEWFSTATAT: usize = 262;
+    /// Of st_mode in struct stat.
+    pub const STAT_MODE_OFFSET: usize = 24;
 }
 
 #[cfg(target_arch = "aarch64")]
@@ -51,7 +55,10 @@ mod number {
     pub const RENAMEAT: usize = 38;
     pub const PPOLL: usize = 73;
     pub const SIGNALFD4: usize = 74;
-    pub const STAT_SIZE_OFFSET: usize = 48;
+    pub const FTRUNCATE: usize = 46;
+    pub const MKDIRAT: usize = 34;
+    pub const NEWFSTATAT: usize = 79;
+    pub const STAT_MODE_OFFSET: usize = 16;
 }
 
 #[cfg(target_arch = "x86_64")]
@@ -160,22 +167,50 @@ pub fn close(descriptor: i32) {
 }
 
 pub fn open_to_append(path: &CStr) -> isize {
-    const AT_FDCWD: usize = -100isize as usize;
     const O_WRONLY_CREAT_APPEND_CLOEXEC: usize = 0o1 | 0o100 | 0o2000 | 0o2000000;
     syscall(number::OPENAT, AT_FDCWD, path.as_ptr() as usize, O_WRONLY_CREAT_APPEND_CLOEXEC, 0o640, 0)
 }
 
 pub fn rename(from: &CStr, to: &CStr) -> isize {
-    const AT_FDCWD: usize = -100isize as usize;
     syscall(number::RENAMEAT, AT_FDCWD, from.as_ptr() as usize, AT_FDCWD, to.as_ptr() as usize, 0)
 }
 
-pub fn size_of_file(descriptor: i32) -> u64 {
-    let mut status = [0u64; 18];
-    if syscall(number::FSTAT, descriptor as usize, status.as_mut_ptr() as usize, 0, 0, 0) < 0 {
-        return 0;
+pub fn make_directory(path: &CStr, mode: usize) {
+    syscall(number::MKDIRAT, AT_FDCWD, path.as_ptr() as usize, mode, 0, 0);
+}
+
+pub fn truncate(descriptor: i32, size: u64) -> bool {
+    syscall(number::FTRUNCATE, descriptor as usize, size as usize, 0, 0, 0) == 0
+}
+
+/// The kernel's struct stat.
+#[derive(Default)]
+pub struct Status([u64; 18]);
+
+impl Status {
+    pub fn of_file(descriptor: i32) -> Option<Status> {
+        let mut status = Status::default();
+        (syscall(number::FSTAT, descriptor as usize, status.0.as_mut_ptr() as usize, 0, 0, 0) == 0).then_some(status)
     }
-    status[number::STAT_SIZE_OFFSET / 8]
+
+    pub fn of_path(path: &CStr) -> Option<Status> {
+        let mut status = Status::default();
+        let into = status.0.as_mut_ptr() as usize;
+        (syscall(number::NEWFSTATAT, AT_FDCWD, path.as_ptr() as usize, into, 0, 0) == 0).then_some(status)
+    }
+
+    /// The device and the inode.
+    pub fn identity(&self) -> (u64, u64) {
+        (self.0[0], self.0[1])
+    }
+
+    pub fn size(&self) -> u64 {
+        self.0[6]
+    }
+
+    pub fn permissions(&self) -> u64 {
+        self.0[number::STAT_MODE_OFFSET / 8] & 0o777
+    }
 }
 
 pub fn set_nonblocking(descriptor: i32) {

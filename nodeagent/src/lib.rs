@@ -17,6 +17,7 @@ pub mod kubelet_configuration;
 #[path = "../proxy/src/listeners.rs"]
 mod listeners;
 mod local_volumes;
+mod log_files;
 mod machine;
 mod metrics;
 pub mod network;

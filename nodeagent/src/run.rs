@@ -252,6 +252,11 @@ pub(crate) async fn run(options: Options, process: Process) -> Result<(), Error>
             Ok(())
         },
         async {
+            let loggers = supervised!("loggers", context.runtime.supervise_loggers());
+            shutdown.token().run_until_cancelled(loggers).await;
+            Ok(())
+        },
+        async {
             cri.await;
             Ok(())
         },

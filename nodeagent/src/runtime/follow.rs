@@ -1,8 +1,5 @@
 //! Following a container's log as it is written, by the kernel's notifications.
 
-use std::fs::File;
-use std::io::{Read, Seek, SeekFrom};
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -10,27 +7,24 @@ use bytes::Bytes;
 use tokio::sync::mpsc;
 
 use super::{Error, Output};
+use crate::log_files::Cursor;
 use crate::watch_file::DirectoryWatch;
 
-const READ_SIZE: usize = 16 << 10;
 const LINGER: Duration = Duration::from_secs(2);
 
 /// Reads what is appended to a log from here on, over its rotation.
 pub struct Follower {
     path: PathBuf,
-    file: File,
+    cursor: Cursor,
     watch: DirectoryWatch,
-    /// Of a line that is not all there.
-    rest: Vec<u8>,
 }
 
 impl Follower {
     pub fn at_end(path: &Path) -> Result<Self, Error> {
         // The directory: the file is renamed away and made anew when it is rotated.
         let watch = DirectoryWatch::around(path).map_err(Error::io("watching", path))?;
-        let mut file = File::open(path).map_err(Error::io("opening", path))?;
-        file.seek(SeekFrom::End(0)).map_err(Error::io("reading", path))?;
-        Ok(Follower { path: path.to_path_buf(), file, watch, rest: Vec::new() })
+        let cursor = Cursor::open(path, Some(0)).map_err(Error::io("opening", path))?;
+        Ok(Follower { path: path.to_path_buf(), cursor, watch })
     }
 
     /// Until the logger closes the log, or nobody reads. Some time after `ended` (the container has) it is over in any
@@ -44,9 +38,11 @@ impl Follower {
         let mut over = false;
         loop {
             loop {
-                match self.read() {
-                    Ok(chunks) if chunks.is_empty() => break,
-                    Ok(chunks) => {
+                match self.cursor.read() {
+                    Ok(lines) if lines.is_empty() => break,
+                    Ok(lines) => {
+                        let chunks: Vec<_> =
+                            lines.split_inclusive(|byte| *byte == b'\n').filter_map(output_of).collect();
                         for chunk in chunks {
                             if sender.send(chunk).await.is_err() {
                                 return;
@@ -70,28 +66,6 @@ impl Follower {
             }
         }
     }
-
-    /// What is there now; empty when there is nothing.
-    fn read(&mut self) -> std::io::Result<Vec<Output>> {
-        let mut buffer = vec![0; READ_SIZE];
-        let mut count = self.file.read(&mut buffer)?;
-        if count == 0 && self.was_rotated() {
-            self.file = File::open(&self.path)?;
-            count = self.file.read(&mut buffer)?;
-        }
-        self.rest.extend_from_slice(&buffer[..count]);
-        let mut chunks = Vec::new();
-        while let Some(end) = self.rest.iter().position(|byte| *byte == b'\n') {
-            let line: Vec<u8> = self.rest.drain(..=end).collect();
-            chunks.extend(output_of(&line));
-        }
-        Ok(chunks)
-    }
-
-    fn was_rotated(&self) -> bool {
-        let (Ok(ours), Ok(current)) = (self.file.metadata(), std::fs::metadata(&self.path)) else { return false };
-        (ours.dev(), ours.ino()) != (current.dev(), current.ino())
-    }
 }
 
 /// `<time> stdout|stderr F|P <text>\n` to its text, with the end of the line where the line is whole.
@@ -112,6 +86,7 @@ fn output_of(line: &[u8]) -> Option<Output> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs::File;
     use std::io::Write;
 
     use super::*;

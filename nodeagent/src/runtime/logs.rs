@@ -7,7 +7,7 @@
 //! writes the log, rotates it, and needs nobody. It is static and has no standard library: some tens of kilobytes.
 //!
 //! A shim offers no stdin beside `binary://`, unless there is a terminal. A container with a stdin and no terminal
-//! gets FIFOs, which the same logger reads, started by the agent and left to itself.
+//! gets FIFOs, which the same logger reads, started by the agent. While it runs, the agent also [supervises](super::loggers) all of them.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -51,11 +51,11 @@ pub fn install_logger(data_dir: &Path) -> Result<PathBuf, Error> {
 /// Makes the log's directory, the FIFOs where there is a stdin, and starts the logger where no shim does.
 pub fn streams(options: &Options, logger: &Path, id: &str, record: &ContainerRecord) -> Result<Streams, Error> {
     if let Some(directory) = record.log_path.parent() {
-        fs::create_dir_all(directory).map_err(Error::io("creating", directory))?;
+        // On a full disk the container starts all the same, and its logger tries again.
+        let _ = fs::create_dir_all(directory);
     }
-    let arguments = arguments(options, record);
-    if !record.stdin || record.tty {
-        let uri = binary_uri(logger, &arguments);
+    if !has_fifos(record) {
+        let uri = binary_uri(logger, &arguments(options, record));
         let stdin =
             if record.stdin { fifo(&directory(options, id), "stdin")?.display().to_string() } else { String::new() };
         let stderr = if record.tty { String::new() } else { uri.clone() };
@@ -64,12 +64,27 @@ pub fn streams(options: &Options, logger: &Path, id: &str, record: &ContainerRec
     let directory = directory(options, id);
     let [stdin, stdout, stderr] =
         [fifo(&directory, "stdin")?, fifo(&directory, "stdout")?, fifo(&directory, "stderr")?];
-    // Opened for both, which waits for nobody.
-    let both = |path: &Path| OpenOptions::new().read(true).write(true).open(path).map_err(Error::io("opening", path));
-    let _writers = vec![both(&stdout)?, both(&stderr)?];
-    start_logger(logger, &arguments, &stdout, &stderr)?;
+    let open = |how: fn(&Path) -> io::Result<File>| {
+        how(&stdout).and_then(|first| Ok([first, how(&stderr)?])).map_err(Error::io("opening the pipes in", &directory))
+    };
+    let _writers = open(open_both_ends)?.into();
+    start_logger(options, logger, record, &open(open_reader)?).map_err(Error::io("starting", logger))?;
     let text = |path: PathBuf| path.display().to_string();
     Ok(Streams { stdin: text(stdin), stdout: text(stdout), stderr: text(stderr), _writers })
+}
+
+/// Whether the output goes through named pipes to a logger that the agent starts.
+pub(super) fn has_fifos(record: &ContainerRecord) -> bool {
+    record.stdin && !record.tty
+}
+
+/// Opening a pipe for both reading and writing waits for nobody.
+pub(super) fn open_both_ends(pipe: &Path) -> io::Result<File> {
+    OpenOptions::new().read(true).write(true).open(pipe)
+}
+
+pub(super) fn open_reader(pipe: &Path) -> io::Result<File> {
+    OpenOptions::new().read(true).custom_flags(nix::libc::O_NONBLOCK).open(pipe)
 }
 
 /// Where log collectors look for the logs of all containers: `<pod>_<namespace>_<container>-<id>.log` beside the directory of
@@ -91,7 +106,8 @@ pub fn unlink(options: &Options, id: &str, record: &ContainerRecord) -> io::Resu
 
 /// Gives the log's name to an empty file. What the logger has yet to write goes into the old one.
 pub(super) fn discard(record: &ContainerRecord) -> io::Result<()> {
-    remove_if_there(&record.log_path).and_then(|()| keelson_files::overwrite(&record.log_path, ""))
+    // The logger follows any other file that takes the name, but not one without permissions.
+    Volatile.write(&record.log_path, b"", 0)
 }
 
 fn remove_if_there(file: &Path) -> io::Result<()> {
@@ -158,14 +174,16 @@ fn binary_uri(logger: &Path, arguments: &[(&str, String)]) -> String {
     format!("binary://{}?{}", escape(&logger.display().to_string()), query.join("&"))
 }
 
-fn start_logger(logger: &Path, arguments: &[(&str, String)], stdout: &Path, stderr: &Path) -> Result<(), Error> {
-    let open = |path: &Path| -> Result<File, Error> {
-        OpenOptions::new().read(true).custom_flags(nix::libc::O_NONBLOCK).open(path).map_err(Error::io("opening", path))
-    };
-    let descriptors = [open(stdout)?, open(stderr)?];
-    let numbers = [descriptors[0].as_raw_fd(), descriptors[1].as_raw_fd()];
+/// `pipes` are the container's stdout and stderr.
+pub(super) fn start_logger(
+    options: &Options,
+    logger: &Path,
+    record: &ContainerRecord,
+    pipes: &[File; 2],
+) -> io::Result<tokio::process::Child> {
+    let numbers = pipes.each_ref().map(File::as_raw_fd);
     let mut command = tokio::process::Command::new(logger);
-    for (key, value) in arguments {
+    for (key, value) in arguments(options, record) {
         command.arg(key).arg(value);
     }
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
@@ -195,13 +213,49 @@ fn start_logger(logger: &Path, arguments: &[(&str, String)], stdout: &Path, stde
             Ok(())
         });
     }
-    // Not waited for here: tokio reaps it when it ends, and init does where we are gone by then.
-    command.spawn().map(drop).map_err(Error::io("starting", logger))
+    // Nobody has to wait for it: tokio reaps it when it ends, and init does where we are gone by then.
+    command.spawn()
 }
 
 #[cfg(test)]
 mod tests {
+    use std::io::Write as _;
+    use std::os::unix::fs::MetadataExt as _;
+
     use super::*;
+
+    #[test]
+    fn a_log_goes_on_within_its_limit_whatever_happens_to_its_files() -> io::Result<()> {
+        let directory = tempfile::tempdir()?;
+        let shell = |script: &str| {
+            let mut command = std::process::Command::new("sh");
+            command.args(["-ec", script]).current_dir(&directory).stdin(Stdio::piped()).spawn()
+        };
+        let binary = concat!(env!("OUT_DIR"), "/logger");
+        let mut logger =
+            shell(&format!("exec '{binary}' path pods/p/c/0.log bytes 200 files 2 3<&0 4</dev/null 5<&4"))?;
+        let (mut output, log) = (logger.stdin.take().expect("a pipe"), directory.path().join("pods/p/c/0.log"));
+        for script in [
+            "true",
+            "rm pods/p/c/0.log",
+            "rm -r pods",
+            ": >pods/p/c/0.log",
+            "mv pods/p/c/0.log moved; touch pods/p/c/0.log",
+            "rm pods/p/c/0.log.1; mkdir pods/p/c/0.log.1",
+        ] {
+            assert!(shell(script)?.wait()?.success(), "{script}");
+            for number in 0..6 {
+                let line = format!("{number} after {script}\n");
+                output.write_all(line.as_bytes())?;
+                keelson_wait::blocking(&line, || fs::read_to_string(&log).is_ok_and(|text| text.ends_with(&line)));
+                assert!(log.metadata()?.len() <= 200, "{line}");
+            }
+        }
+        assert_eq!(directory.path().join("pods").metadata()?.mode() & 0o007, 0);
+        drop(output);
+        assert!(logger.wait()?.success());
+        Ok(())
+    }
 
     #[test]
     fn the_uri_carries_any_path() {

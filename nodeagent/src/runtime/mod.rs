@@ -26,6 +26,7 @@ pub(crate) mod handlers;
 mod image;
 mod image_volumes;
 mod inspection;
+mod loggers;
 mod logs;
 mod mounting;
 mod node_ports;

@@ -5,7 +5,6 @@ mod exec;
 mod guests;
 mod inspection;
 mod log_format;
-mod log_tail;
 mod logs;
 mod observer;
 mod pages;

@@ -5,11 +5,11 @@ use std::io::{self, Read as _, Seek as _, SeekFrom};
 
 const BLOCK: u64 = 8192;
 
-/// The offset at which the last `lines` lines begin; 0 when there are no more than that. Blocks.
-pub fn offset_of_last(file: &mut File, lines: u64) -> io::Result<u64> {
+/// The offset at which the last `lines` lines begin, and how many of them the file has. Blocks.
+pub fn offset_of_last(file: &mut File, lines: u64) -> io::Result<(u64, u64)> {
     let end = file.seek(SeekFrom::End(0))?;
     if lines == 0 {
-        return Ok(end);
+        return Ok((end, 0));
     }
     let mut position = end;
     let mut found = 0;
@@ -26,12 +26,12 @@ pub fn offset_of_last(file: &mut File, lines: u64) -> io::Result<u64> {
             if *byte == b'\n' && offset + 1 != end {
                 found += 1;
                 if found == lines {
-                    return Ok(offset + 1);
+                    return Ok((offset + 1, found));
                 }
             }
         }
     }
-    Ok(0)
+    Ok((0, found + u64::from(end > 0)))
 }
 
 #[cfg(test)]
@@ -47,12 +47,12 @@ mod tests {
             writeln!(file, "{line}").expect("written");
         }
         for (lines, want) in [(0, 50_000), (1, 49_000), (20, 30_000), (50, 0), (99, 0)] {
-            assert_eq!(offset_of_last(&mut file, lines).expect("read"), want, "{lines} lines");
+            assert_eq!(offset_of_last(&mut file, lines).expect("read"), (want, lines.min(50)), "{lines} lines");
         }
         file.seek(SeekFrom::End(0)).expect("the end");
         write!(file, "unfinished").expect("written");
-        assert_eq!(offset_of_last(&mut file, 1).expect("read"), 50_000);
+        assert_eq!(offset_of_last(&mut file, 1).expect("read"), (50_000, 1));
         let mut empty = tempfile::tempfile().expect("a file");
-        assert_eq!(offset_of_last(&mut empty, 5).expect("read"), 0);
+        assert_eq!(offset_of_last(&mut empty, 5).expect("read"), (0, 0));
     }
 }
