@@ -31,6 +31,8 @@ pub struct Context {
     /// Of pods that device plugins rejected, after they were admitted.
     pub(crate) late_rejections: Arc<Mutex<Rejections>>,
     pub(crate) provision: Arc<Provision>,
+    /// The node's last disk pressure was for want of inodes.
+    pub(crate) lacks_inodes: Arc<AtomicBool>,
 }
 
 pub struct Parts {
@@ -60,7 +62,13 @@ pub struct Parts {
 impl Context {
     pub fn new(parts: Parts) -> Context {
         let devices = Arc::new(Devices::load(&parts.node.root_dir, &parts.node.name, parts.client.clone()));
-        Context { inner: Arc::new(parts), devices, late_rejections: Arc::default(), provision: Arc::default() }
+        Context {
+            inner: Arc::new(parts),
+            devices,
+            late_rejections: Arc::default(),
+            provision: Arc::default(),
+            lacks_inodes: Arc::default(),
+        }
     }
 
     pub fn is_shutting_down(&self) -> bool {

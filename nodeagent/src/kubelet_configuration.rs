@@ -27,6 +27,7 @@ const FIELDS: &[(&str, &str)] = &[
     ("containerLogMaxFiles", "container-log-max-files"),
     ("containerLogMaxSize", "container-log-max-size"),
     ("containerRuntimeEndpoint", "container-runtime-endpoint"),
+    ("enforceNodeAllocatable", "enforce-node-allocatable"),
     ("evictionMaxPodGracePeriod", "eviction-max-pod-grace-period"),
     ("evictionPressureTransitionPeriod", "eviction-pressure-transition-period"),
     ("evictionSoftGracePeriod", "eviction-soft-grace-period"),
@@ -132,6 +133,10 @@ fn take(flag: &str, arguments: &[OsString]) -> Option<(PathBuf, Vec<OsString>)> 
 
 fn flags(path: &Path, document: &Value, mut warn: impl FnMut(String)) -> Result<Vec<String>, Error> {
     let mut flags = Vec::new();
+    // Here an empty list is a choice: upstream's way to enforce nothing.
+    if document["enforceNodeAllocatable"].as_array().is_some_and(Vec::is_empty) {
+        flags.push("--enforce-node-allocatable=none".to_owned());
+    }
     let said = document.as_object().into_iter().flatten().filter(|(_, value)| !is_unset(value));
     for (field, value) in said {
         match field.as_str() {

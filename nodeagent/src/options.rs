@@ -9,6 +9,7 @@ use std::time::Duration;
 use clap::Parser;
 use ipnet::IpNet;
 use keelson_objects::durations;
+use keelson_objects::quantity::Quantity;
 use keelson_process::TelemetryOptions;
 use serde_json::{Value, json};
 
@@ -119,9 +120,17 @@ pub struct Options {
     /// Resources reserved for the cluster's own components, e.g. cpu=100m,memory=200Mi.
     #[arg(long, value_delimiter = ',')]
     pub kube_reserved: Vec<String>,
+    /// Memory for --kube-reserved if neither that nor --system-reserved names any; at most a quarter of the machine's.
+    #[arg(long, value_name = "QUANTITY")]
+    pub default_reserved_memory: Option<Quantity>,
+    /// With "pods", a cgroup keeps all pods together out of the reserved memory; "none" turns that off.
+    #[arg(long, value_delimiter = ',', default_value = "pods")]
+    pub enforce_node_allocatable: Vec<String>,
     /// Thresholds below which the node reports pressure and evicts pods at once.
     #[arg(long, value_delimiter = ',')]
-    #[arg(default_value = "memory.available<100Mi,nodefs.available<10%,nodefs.inodesFree<5%")]
+    #[arg(
+        default_value = "memory.available<100Mi,nodefs.available<10%,nodefs.inodesFree<5%,imagefs.available<10%,imagefs.inodesFree<5%"
+    )]
     pub eviction_hard: Vec<String>,
     /// Thresholds below which pods are evicted after --eviction-soft-grace-period.
     #[arg(long, value_delimiter = ',')]
@@ -278,6 +287,7 @@ impl Options {
         let care = json!({
             "systemReserved": map(&self.system_reserved, '='),
             "kubeReserved": map(&self.kube_reserved, '='),
+            "enforceNodeAllocatable": self.enforce_node_allocatable,
             "evictionHard": map(&self.eviction_hard, '<'),
             "evictionSoft": map(&self.eviction_soft, '<'),
             "evictionSoftGracePeriod": map(&self.eviction_soft_grace_period, '='),

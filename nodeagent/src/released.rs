@@ -52,7 +52,7 @@ impl Lasting {
 impl Evictor {
     /// Runs until the process stops.
     pub async fn run(mut self) -> Result<(), BoxError> {
-        self.keep().await
+        self.keep(None).await
     }
 }
 
@@ -193,6 +193,13 @@ impl Runtime {
 
     pub async fn start_container(&self, id: &str) -> Result<runtime::Container, runtime::Error> {
         self.start_container_with(id, Default::default()).await
+    }
+
+    /// What a container wrote over its image, and its logs.
+    pub async fn space(&self, container: &runtime::Container) -> Result<runtime::Space, runtime::Error> {
+        let logs =
+            runtime::Space::of_logs(container).await.map_err(runtime::Error::io("measuring", &container.log_path))?;
+        Ok([self.written(container).await?, logs].into_iter().sum())
     }
 
     pub fn keep_pods_in(&self, subnet: IpNet) {

@@ -17,7 +17,7 @@ use tokio::sync::{Notify, Semaphore, watch as state};
 
 use crate::context::{Context, NodeFacts, Parts};
 use crate::csi::Csi;
-use crate::eviction::{Evictor, Soft};
+use crate::eviction::{Enforcer, Evictor, Soft};
 use crate::images::collector::{self, Collector};
 use crate::machine::pressure::{Lasting, Pressure};
 use crate::machine::readings::Machine;
@@ -63,7 +63,7 @@ pub enum Error {
     Part { part: &'static str, source: BoxError },
 }
 
-pub(crate) async fn run(options: Options, process: Process) -> Result<(), Error> {
+pub(crate) async fn run(mut options: Options, process: Process) -> Result<(), Error> {
     let name = match &options.hostname_override {
         Some(name) => name.to_lowercase(),
         None => addresses::hostname()?,
@@ -77,6 +77,9 @@ pub(crate) async fn run(options: Options, process: Process) -> Result<(), Error>
     private_directory::ensure(&options.root_dir)?;
     let thresholds = Thresholds::parse(&options.eviction_hard).map_err(Error::Options)?;
     let machine = Machine::read(&options.root_dir)?;
+    let by_default = options.default_reserved_memory.as_ref().map_or(0, |amount| amount.value().max(0).unsigned_abs());
+    let given = options.system_reserved.iter().chain(&options.kube_reserved);
+    options.kube_reserved.extend(capacity::default_reservation(&machine, by_default, given));
     let reserved = [&options.system_reserved, &options.kube_reserved]
         .into_iter()
         .map(|pairs| capacity::parse_reserved(pairs))
@@ -115,7 +118,7 @@ pub(crate) async fn run(options: Options, process: Process) -> Result<(), Error>
     runtime.damage().take_runtime_reset(&facts.root_dir);
     cni_config::discard_if_damaged(&options.cni_conf_dir)?;
     // Nothing is being made yet: what no sandbox claims was left by an agent that died.
-    if let Err(error) = runtime.collect_garbage(&format!("{}/kubepods", facts.cgroup_root)).await {
+    if let Err(error) = runtime.collect_garbage(&crate::pods::cgroups::of_all(&facts.cgroup_root)).await {
         tracing::warn!(%error, "cannot remove all that an agent before this one has left");
     }
     let standard_paths = (!options.standard_paths_root.is_empty()).then(|| StandardPaths {
@@ -196,6 +199,8 @@ pub(crate) async fn run(options: Options, process: Process) -> Result<(), Error>
     let policy = image_policy(&options)?;
     let collection = supervised!("image-gc", collector::keep(context.clone(), policy, &mut requests));
     let transition = duration("eviction-pressure-transition-period", &options.eviction_pressure_transition_period)?;
+    let is_enforced = options.enforce_node_allocatable.iter().any(|level| level == "pods");
+    let mut enforcer = Enforcer::start(&context, if is_enforced { &reserved } else { &[] }, &thresholds);
     let mut evictor = Evictor {
         context: context.clone(),
         directory: directory.clone(),
@@ -261,7 +266,9 @@ pub(crate) async fn run(options: Options, process: Process) -> Result<(), Error>
             Ok(())
         },
         async { directories_task.await.map_err(part("the removal of volumes")) },
-        async { supervised!("eviction", evictor.keep()).await.map_err(part("the eviction of pods")) },
+        async {
+            supervised!("eviction", evictor.keep(Some(&mut enforcer))).await.map_err(part("the eviction of pods"))
+        },
         async {
             dispatcher::run(context.clone(), pods, nodes.clone(), directory).await.map_err(part("the pods' dispatcher"))
         },

@@ -82,7 +82,7 @@ impl Service {
             // As in the node's summary.
             "ImageFsInfo" => enclosing([&cri::FilesystemUsage {
                 timestamp: nanoseconds(SystemTime::now()),
-                mount_point: Some(self.context.node.root_dir.display().to_string()),
+                mount_point: Some(runtime.image_directory().await.map_err(failed)?.display().to_string()),
                 used_bytes: Some(runtime.images().await.map_err(failed)?.iter().map(|image| image.size).sum()),
                 inodes_used: Some(0),
             }]),

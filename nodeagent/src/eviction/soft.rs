@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use keelson_objects::durations;
 
+use super::survey::{Finding, Source, Survey};
 use crate::machine::pressure::{Readings, Shortage};
 use crate::machine::thresholds::Thresholds;
 
@@ -29,8 +30,21 @@ impl Soft {
     /// What is short, and whether it has been for long enough.
     pub fn evaluate(&mut self, readings: &Readings, now: Instant) -> Option<(Shortage, bool)> {
         let shortage = readings.shortages(&self.threshold).pop();
-        self.since = shortage.and(self.since.or(Some(now)));
-        Some((shortage?, now.duration_since(self.since?) >= self.timeout))
+        shortage.zip(Some(self.is_due(shortage.is_some(), now)))
+    }
+
+    /// The same for all that the node watches.
+    pub(super) fn findings(&mut self, survey: &Survey, now: Instant) -> (Vec<Finding>, bool) {
+        let mut findings = survey.findings(&self.threshold);
+        // Only the hard threshold is set aside within the pods' cgroup.
+        findings.retain(|finding| finding.source != Source::Pods);
+        let is_due = self.is_due(!findings.is_empty(), now);
+        (findings, is_due)
+    }
+
+    fn is_due(&mut self, is_short: bool, now: Instant) -> bool {
+        self.since = is_short.then(|| self.since.unwrap_or(now));
+        self.since.is_some_and(|since| now.duration_since(since) >= self.timeout)
     }
 }
 

@@ -13,6 +13,7 @@ use crate::context::Context;
 use crate::events;
 use crate::machine::readings::Disk;
 use crate::runtime::{Container, ContainerFilter, Error, Image};
+use crate::untrusted::{FILE_SYSTEM_TIMEOUT, blocking_within};
 
 #[doc(hidden)]
 pub use crate::released::run_collector as run;
@@ -96,11 +97,20 @@ async fn collect(
     everything: bool,
 ) -> Result<(), Error> {
     let images = context.runtime.images().await?;
-    let containers = context.runtime.containers(&ContainerFilter::default()).await?;
+    let containers = context.runtime.image_users().await?;
     let now = Timestamp::now();
     remember(known, &images, &containers, now);
-    let root = &context.node.root_dir;
-    let disk = Disk::read(root).map_err(Error::io("reading the size of", root))?;
+    if everything {
+        // The minimum age protects an image between its pull and its container. One that has had its container is past that.
+        let all = context.runtime.containers(&ContainerFilter::default()).await?;
+        for image in images.iter().filter(|image| is_used(image, &all)) {
+            known.entry(image.config_digest.clone()).and_modify(|record| record.since = Timestamp::UNIX_EPOCH);
+        }
+    }
+    let directory = context.runtime.image_directory().await?;
+    let path = directory.to_owned();
+    let disk = blocking_within("the disk of the images", FILE_SYSTEM_TIMEOUT, move || Disk::read(&path)).await;
+    let disk = disk.flatten().map_err(Error::io("reading the size of", directory))?;
     let wanted = if everything { Some(u64::MAX) } else { excess(disk, policy) };
     let Some(wanted) = wanted else { return Ok(()) };
 
@@ -135,12 +145,15 @@ fn excess(disk: Disk, policy: Policy) -> Option<u64> {
     (used >= u64::from(policy.high)).then(|| to_be_free.saturating_sub(disk.available)).filter(|bytes| *bytes > 0)
 }
 
-/// Containers that have ended use their images too: they may be started again.
+fn is_used(image: &Image, containers: &[Container]) -> bool {
+    containers.iter().any(|container| image.names.contains(&container.image_id))
+}
+
 fn remember(known: &mut HashMap<String, Record>, images: &[Image], containers: &[Container], now: Timestamp) {
     known.retain(|id, _| images.iter().any(|image| image.config_digest == *id));
     for image in images {
         let record = known.entry(image.config_digest.clone()).or_insert(Record { since: now, last_used: None });
-        if containers.iter().any(|container| image.names.contains(&container.image_id)) {
+        if is_used(image, containers) {
             record.last_used = Some(now);
         }
     }

@@ -79,15 +79,19 @@ pub struct Readings {
 impl Readings {
     /// `root` lies on the disk that counts.
     pub fn read(root: &Path) -> io::Result<Readings> {
-        let disk = Disk::read(root)?;
-        let (free_inodes, all_inodes) = inodes(root)?;
         let (used_pids, all_pids) = pids()?;
         Ok(Readings {
             memory: Level { free: meminfo("MemAvailable")?, whole: meminfo("MemTotal")? },
-            disk: Level { free: disk.available, whole: disk.capacity },
-            inodes: Level { free: free_inodes, whole: all_inodes },
             pids: Level { free: all_pids.saturating_sub(used_pids), whole: all_pids },
+            ..Readings::of_disk(root)?
         })
+    }
+
+    /// Only the space and the inodes of the disk that `path` lies on.
+    pub(crate) fn of_disk(path: &Path) -> io::Result<Readings> {
+        let (disk, (free, whole)) = (Disk::read(path)?, inodes(path)?);
+        let disk = Level { free: disk.available, whole: disk.capacity };
+        Ok(Readings { disk, inodes: Level { free, whole }, ..Readings::default() })
     }
 
     /// In the order in which something is done about them: memory first, whose want kills soonest.
@@ -96,7 +100,6 @@ impl Readings {
             (Resource::Memory, self.memory, thresholds.memory_available),
             (Resource::Disk, self.disk, thresholds.disk_available),
             (Resource::Inodes, self.inodes, thresholds.inodes_free),
-            // Images lie on the same disk.
             (Resource::Disk, self.disk, thresholds.image_disk_available),
             (Resource::Inodes, self.inodes, thresholds.image_inodes_free),
             (Resource::Pids, self.pids, thresholds.pid_available),

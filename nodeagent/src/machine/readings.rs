@@ -4,7 +4,9 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-use nix::sys::statvfs::statvfs;
+use nix::sys::statvfs::{Statvfs, statvfs};
+
+use crate::untrusted::blocking_within;
 
 /// Raw readings.
 #[derive(Clone, Copy, Debug)]
@@ -35,6 +37,20 @@ impl Disk {
 pub fn inodes(path: &Path) -> io::Result<(u64, u64)> {
     let status = statvfs(path)?;
     Ok((status.files_available(), status.files()))
+}
+
+/// The sizes of the file system of a directory, whose server may hang.
+pub(crate) async fn status_within(directory: &Path, timeout: Duration) -> io::Result<Statvfs> {
+    let (key, inside) = (format!("the file system of {}", directory.display()), directory.join("."));
+    Ok(blocking_within(&key, timeout, move || statvfs(&inside)).await??)
+}
+
+/// The kernel says "No space left on device" also when a disk has space and lacks inodes.
+pub(crate) fn name_lack_of_inodes(error: io::Error, path: &Path) -> io::Error {
+    match error.kind() {
+        kind @ io::ErrorKind::StorageFull => io::Error::new(kind, keelson_files::describe(path, &error)),
+        _ => error,
+    }
 }
 
 impl Machine {

@@ -27,7 +27,7 @@ pub struct Thresholds {
     pub memory_available: Option<Amount>,
     pub disk_available: Option<Amount>,
     pub inodes_free: Option<Amount>,
-    /// Images lie on the same disk as all else: the larger amount of the two counts.
+    /// Of containerd's disk, and of a disk that holds only the logs.
     pub image_disk_available: Option<Amount>,
     pub image_inodes_free: Option<Amount>,
     pub pid_available: Option<Amount>,

@@ -55,9 +55,29 @@ pub fn parse_reserved(pairs: &[String]) -> Result<Resources, String> {
     Ok(resources)
 }
 
+/// The entry for `--kube-reserved` that `--default-reserved-memory` stands for. A small machine keeps most of itself for pods.
+pub(crate) fn default_reservation<'a>(
+    machine: &Machine,
+    bytes: u64,
+    mut given: impl Iterator<Item = &'a String>,
+) -> Option<String> {
+    let mebibytes = bytes.min(machine.memory_bytes / 4) >> 20;
+    (mebibytes > 0 && !given.any(|pair| pair.starts_with("memory="))).then(|| format!("memory={mebibytes}Mi"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_default_reservation_yields_to_the_user_and_to_a_small_machine() {
+        for (gibibytes, given, entry) in
+            [(4, "cpu=1", Some("memory=512Mi")), (1, "", Some("memory=256Mi")), (4, "memory=0", None)]
+        {
+            let machine = Machine { cpus: 2, memory_bytes: gibibytes << 30, disk_bytes: 0 };
+            assert_eq!(default_reservation(&machine, 512 << 20, [given.to_owned()].iter()).as_deref(), entry);
+        }
+    }
 
     #[test]
     fn allocatable_is_what_is_left() {

@@ -67,6 +67,13 @@ pub fn conditions(findings: &Findings, previous: &[NodeCondition], now: Timestam
     conditions.collect()
 }
 
+/// Upstream's message alone sends people to `df`, which shows free space.
+pub(super) fn name_inodes(conditions: &mut [NodeCondition]) {
+    for condition in conditions.iter_mut().filter(|one| one.type_ == "DiskPressure" && one.status == "True") {
+        condition.message.get_or_insert_default().push_str(": too few free inodes");
+    }
+}
+
 fn ready(findings: &Findings) -> (bool, String, String) {
     let runtime = findings.runtime.as_ref().err().map(|reason| format!("container runtime is down: {reason}"));
     let network = findings.network.as_ref().err().map(|reason| {

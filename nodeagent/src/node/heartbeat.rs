@@ -181,6 +181,9 @@ impl Heartbeat {
             network: runtime.network_ready().await,
         };
         let mut conditions = conditions::conditions(&findings, previous, Timestamp::now());
+        if self.context.lacks_inodes.load(std::sync::atomic::Ordering::Relaxed) {
+            conditions::name_inodes(&mut conditions);
+        }
         conditions.extend(runtime.damage().conditions(previous, Timestamp::now()));
         NodeStatus {
             conditions: Some(conditions),

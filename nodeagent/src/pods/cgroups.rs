@@ -21,6 +21,16 @@ pub fn parent(root: &str, pod: &Pod) -> String {
     format!("{}/pod{}", group(root, qos::class(pod)), spec::uid(pod))
 }
 
+/// The cgroup of all pods together.
+pub(crate) fn of_all(root: &str) -> String {
+    group(root, Class::Guaranteed)
+}
+
+/// The settings of a group that has so many thousandths of a CPU, and no limits.
+pub(crate) fn weight(cpu_request: i64) -> Resources {
+    settings(cpu_request, None, None)
+}
+
 fn group(root: &str, class: Class) -> String {
     let class = match class {
         Class::Guaranteed => "",
@@ -98,8 +108,7 @@ fn at_its_peak(pod: &Pod, of: fn(&Amounts) -> Option<i64>) -> Option<i64> {
 pub fn of_classes(root: &str, pods: &[Arc<Pod>]) -> [(String, Resources); 2] {
     let burstable = pods.iter().filter(|pod| qos::class(pod) == Class::Burstable);
     let asked = burstable.map(|pod| cpu_request(pod)).fold(0, i64::saturating_add);
-    [(Class::Burstable, asked), (Class::BestEffort, 0)]
-        .map(|(class, request)| (group(root, class), settings(request, None, None)))
+    [(Class::Burstable, asked), (Class::BestEffort, 0)].map(|(class, request)| (group(root, class), weight(request)))
 }
 
 /// What the containers have, as events of a resize tell it.

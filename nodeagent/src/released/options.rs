@@ -25,7 +25,14 @@ macro_rules! options {
             fn from(options: Options) -> Own {
                 let node_ip = options.node_ip.map(|first| DualStack { first, second: None });
                 let non_masquerade_cidr = DualStack { first: options.non_masquerade_cidr, second: None };
-                Own { node_ip, non_masquerade_cidr, standard_paths_root: String::new(), $($field: options.$field,)* }
+                Own {
+                    node_ip,
+                    non_masquerade_cidr,
+                    standard_paths_root: String::new(),
+                    default_reserved_memory: None,
+                    enforce_node_allocatable: vec!["pods".to_owned()],
+                    $($field: options.$field,)*
+                }
             }
         }
 

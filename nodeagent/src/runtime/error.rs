@@ -2,6 +2,8 @@
 
 use std::io;
 
+use crate::machine::readings::name_lack_of_inodes;
+
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// Not an image reference: `InvalidImageName`, never retried.
@@ -65,7 +67,7 @@ impl Error {
 
     pub(crate) fn io(action: &'static str, path: impl AsRef<std::path::Path>) -> impl FnOnce(io::Error) -> Error {
         let path = path.as_ref().display().to_string();
-        move |source| Error::Io { action, path, source }
+        move |source| Error::Io { action, source: name_lack_of_inodes(source, path.as_ref()), path }
     }
 }
 

@@ -28,6 +28,7 @@ mod image_volumes;
 mod inspection;
 mod loggers;
 mod logs;
+mod memory;
 mod mounting;
 mod node_ports;
 mod occupancy;

@@ -12,7 +12,7 @@ use containerd_client::services::v1::snapshots::{
 use containerd_client::types::Mount;
 
 use super::containerd::{failed, missing_is_fine};
-use super::{Error, Runtime};
+use super::{Container, ContainerFilter, Error, Runtime};
 
 const OWNER: &str = "keelson.dev/rootfs";
 /// Of all that we make.
@@ -46,6 +46,14 @@ impl Runtime {
             RemoveSnapshotRequest { snapshotter: self.inner.options.snapshotter.clone(), key: key.to_string() };
         let response = self.inner.containerd.snapshots().remove(request).await;
         missing_is_fine(response, "removing snapshot").map(|_| ())
+    }
+
+    /// The containers that need their images. Those of a pod that has ended have lost their snapshots, and never start again.
+    pub(crate) async fn image_users(&self) -> Result<Vec<Container>, Error> {
+        let snapshots: HashSet<String> = self.orphaned_snapshots(&HashSet::new()).await?.into_iter().collect();
+        let mut containers = self.inner.table.containers(&ContainerFilter::default());
+        containers.retain(|container| container.exit().is_none() || snapshots.contains(&container.id));
+        Ok(containers)
     }
 
     /// Those of ours that none of `containers` uses.

@@ -3,13 +3,17 @@
 use std::io;
 use std::iter::Sum;
 use std::os::unix::fs::MetadataExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use containerd_client::services::v1::snapshots::UsageRequest;
 
 use super::containerd::missing_is_fine;
 use super::{Container, Error, Runtime};
-use crate::untrusted::{self, Handle, Mounts, if_found};
+use crate::untrusted::{self, Handle, Mounts, blocking_within, if_found};
+
+/// A tree of millions of files takes minutes, and must not escape its limit by that.
+const WALK_TIMEOUT: Duration = Duration::from_secs(900);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Space {
@@ -36,18 +40,38 @@ impl Space {
         })?;
         Ok(space)
     }
+
+    /// The same on another thread, and with a deadline.
+    pub(crate) async fn measure(directory: PathBuf) -> io::Result<Space> {
+        let key = format!("the measuring of {}", directory.display());
+        blocking_within(&key, WALK_TIMEOUT, move || Space::below(&directory)).await?
+    }
+
+    /// What the logs of all runs of a container take.
+    pub(crate) async fn of_logs(container: &Container) -> io::Result<Space> {
+        Space::measure(container.log_path.parent().unwrap_or(&container.log_path).to_owned()).await
+    }
 }
 
 impl Runtime {
-    /// What a container wrote over its image, and its logs.
-    pub async fn space(&self, container: &Container) -> Result<Space, Error> {
-        let written = self.written(container).await?;
-        let logs = container.log_path.parent().map(Space::below).transpose();
-        let logs = logs.map_err(Error::io("measuring", &container.log_path))?;
-        Ok([written, logs.unwrap_or_default()].into_iter().sum())
+    /// A directory on the disk of images and writable layers.
+    pub(crate) async fn image_directory(&self) -> Result<&Path, Error> {
+        let (containerd, options, known) = (&self.inner.containerd, &self.inner.options, &self.inner.images.directory);
+        if let Some(directory) = known.get() {
+            return Ok(directory);
+        }
+        let snapshotter = format!("type==io.containerd.snapshotter.v1,id=={:?}", options.snapshotter);
+        let named = containerd.plugin_directory(&snapshotter).await?.or(containerd.content_directory().await?);
+        // A containerd in another mount namespace may name a path that the agent cannot see.
+        let seen = named.map(PathBuf::from).filter(|directory| directory.exists());
+        Ok(known.get_or_init(|| seen.unwrap_or_else(|| options.data_dir.clone())))
     }
 
-    /// The same without its logs.
+    pub(crate) fn log_directory(&self) -> &Path {
+        &self.inner.options.log_dir
+    }
+
+    /// What a container wrote over its image.
     pub async fn written(&self, container: &Container) -> Result<Space, Error> {
         let snapshotter = self.inner.options.snapshotter.clone();
         let request = UsageRequest { snapshotter, key: container.id.clone() };

@@ -189,7 +189,7 @@ pub struct Failure {
 impl Failure {
     fn at(action: &'static str, path: &Path) -> impl FnOnce(std::io::Error) -> Failure {
         let path = path.to_owned();
-        move |source| Failure { action, path, source }
+        move |source| Failure { action, source: crate::machine::readings::name_lack_of_inodes(source, &path), path }
     }
 
     fn of(self, volume: impl Into<String>) -> Error {

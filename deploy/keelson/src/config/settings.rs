@@ -53,6 +53,11 @@ impl ComponentFlags {
     pub fn give(&self, cluster: &mut Cluster, layout: &Layout, facts: &Facts) -> Result<()> {
         // `--binaries` may name an earlier release.
         cluster.writes_audit_log = cluster.is_server() && help(cluster, "apiserver").contains("--audit-log-path");
+        if cluster.reserves_memory {
+            // A binary that cannot be run just now says nothing about its flags.
+            let help = help(cluster, "nodeagent");
+            cluster.reserves_memory = help.contains("--default-reserved-memory") || !help.contains("--kube-reserved");
+        }
         if self.keeps_stored || std::env::var_os(STORED_SETTINGS).is_some() {
             return Ok(());
         }

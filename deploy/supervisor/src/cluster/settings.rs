@@ -94,6 +94,9 @@ pub struct Cluster {
     /// Whether the API server's binary has an audit log.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub writes_audit_log: bool,
+    /// Whether the nodes reserve memory for Keelson. Those of an earlier release do not: their pods may have requested all of it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub reserves_memory: bool,
     #[serde(default, skip_serializing_if = "Ranges::is_default")]
     pub ranges: Ranges,
     #[serde(default, skip_serializing_if = "Networking::is_default")]
@@ -167,7 +170,7 @@ pub struct Member {
 
 impl Cluster {
     pub fn new(slot: u8, network: Network, nodes: u8, members: u8, binaries: PathBuf) -> Self {
-        Self { format: FIRST_FORMAT, slot, network, nodes, members, binaries, ..Self::default() }
+        Self { format: FIRST_FORMAT, slot, network, nodes, members, binaries, reserves_memory: true, ..Self::default() }
     }
 
     /// The cluster that was made here before, if any.
@@ -404,5 +407,6 @@ mod tests {
         let old = r#"{"format":1,"slot":0,"network":"host","nodes":1,"members":1,"binaries":"/opt/keelson"}"#;
         let cluster: Cluster = serde_json::from_str(old).expect("readable");
         assert_eq!((cluster.dns_address(), cluster.domain()), (IpAddr::from([10, 96, 0, 10]), DOMAIN));
+        assert!(!cluster.reserves_memory);
     }
 }

@@ -8,6 +8,10 @@ use super::{Facts, ProcessSpec, Stage, containerd, metrics_ports};
 use crate::cluster::networking::{CNI_BINARIES, CNI_CONFIGURATIONS};
 use crate::cluster::{Cluster, DOMAIN, Layout, Network, Part, PerFamily};
 
+/// For Keelson's processes, containerd and its shims under load. Idle, they take less than half of it.
+const RESERVED_ON_SERVER: &str = "512Mi";
+const RESERVED_ON_WORKER: &str = "256Mi";
+
 fn of_node(cluster: &Cluster, flags: Flags<'_>, name: &str) -> ProcessSpec {
     let process = flags.process(cluster, name, Stage::Agent);
     let namespace = (cluster.network == Network::Namespaces).then(|| cluster.namespace(process.owner()));
@@ -74,6 +78,7 @@ pub fn nodeagent(cluster: &Cluster, layout: &Layout, facts: &Facts, index: usize
         true => (state.join("cni/net.d"), format!("{own_plugins},{CNI_BINARIES}"), cluster.pod_bridge()),
         false => (CNI_CONFIGURATIONS.into(), format!("{CNI_BINARIES},{own_plugins}"), ""),
     };
+    let reserved = if cluster.is_server() { RESERVED_ON_SERVER } else { RESERVED_ON_WORKER };
     let flags = node_flags(cluster, layout, facts, index)
         .optional("address", cluster.ranges.has(Family::V6).then(|| cluster.any_address()))
         .path("root-dir", state.join("agent"))
@@ -89,6 +94,7 @@ pub fn nodeagent(cluster: &Cluster, layout: &Layout, facts: &Facts, index: usize
         .set("cluster-dns", cluster.dns_address())
         .set("cluster-domain", cluster.domain())
         .set("cgroup-root", cluster.cgroup_root(node))
+        .optional("default-reserved-memory", cluster.reserves_memory.then_some(reserved))
         .path("cni-conf-dir", cni_configurations)
         .set("cni-bin-dir", cni_binaries)
         .path("cni-state-dir", state.join("cni/state"))

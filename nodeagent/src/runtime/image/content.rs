@@ -120,14 +120,20 @@ impl Containerd {
         Ok(hex::encode(hasher.finalize()))
     }
 
+    /// The directory of the first plugin that matches the filter and names one.
+    pub async fn plugin_directory(&self, filter: &str) -> Result<Option<String>, Error> {
+        let request = PluginsRequest { filters: vec![filter.to_owned()] };
+        let plugins = self.introspection().plugins(request).await.map_err(failed("listing plugins"))?;
+        Ok(plugins.into_inner().plugins.into_iter().find_map(|mut plugin| plugin.exports.remove("root")))
+    }
+
+    pub async fn content_directory(&self) -> Result<Option<String>, Error> {
+        self.plugin_directory("type==io.containerd.content.v1").await
+    }
+
     /// containerd syncs a blob, but not the rename that puts it into the store (`content/local/writer.go`).
     pub async fn sync_blobs(&self) -> Result<(), Error> {
-        let request = PluginsRequest { filters: vec!["type==io.containerd.content.v1".to_owned()] };
-        let plugins = self.introspection().plugins(request).await.map_err(failed("listing plugins"))?;
-        let Some(root) = plugins.into_inner().plugins.into_iter().find_map(|mut plugin| plugin.exports.remove("root"))
-        else {
-            return Ok(());
-        };
+        let Some(root) = self.content_directory().await? else { return Ok(()) };
         crate::runtime::blocking(move || {
             let blobs = std::path::Path::new(&root).join("blobs/sha256");
             let mut directories = blobs.ancestors().take(3).filter(|directory| directory.exists());

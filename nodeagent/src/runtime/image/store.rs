@@ -1,7 +1,8 @@
 //! Images that are here: what a reference stands for, and the snapshot and settings that containers start from.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::Arc;
+use std::path::PathBuf;
+use std::sync::{Arc, OnceLock};
 
 use containerd_client::services::v1::{
     CreateImageRequest, DeleteImageRequest, GetImageRequest, Image as Record, ListImagesRequest, UpdateImageRequest,
@@ -32,6 +33,8 @@ pub struct Images {
     pub(super) containerd: Containerd,
     pub(super) layers: Layers,
     pub damage: Damage,
+    /// Where the snapshotter keeps its files, once containerd has said so.
+    pub directory: OnceLock<PathBuf>,
     pub(super) registries: Registries,
     pub(super) pulls: Semaphore,
     pub(super) pulls_by_registry: KeyedSemaphore,
@@ -88,6 +91,7 @@ impl Images {
         Images {
             layers: Layers::new(containerd.clone(), snapshotter),
             damage: Damage::default(),
+            directory: OnceLock::new(),
             containerd,
             registries,
             pulls: Semaphore::new(parallel_pulls.max(1)),

@@ -7,7 +7,6 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::Pod;
 use keelson_wire::observation::examine_response::Container as Examined;
 use nix::sys::signal::Signal;
-use tokio::sync::Semaphore;
 
 use super::volumes::{Mount, misplaced};
 use crate::context::Context;
@@ -41,8 +40,6 @@ pub async fn examine(context: &Context, pod: &Pod, container: Container) -> Exam
 }
 
 async fn empty_volume(context: &Context, pod: &Pod, container: &Container) -> Option<(String, Option<PathBuf>, bool)> {
-    // A file server that hangs holds one thread, and not one for each request.
-    static TURN: Semaphore = Semaphore::const_new(1);
     let (asked, _) = spec::find_container(pod, &container.name)?;
     let directory = state_file::directory(&context.node.root_dir, spec::uid(pod));
     let mounts = asked.volume_mounts.iter().flatten().filter_map(|mount| {
@@ -52,8 +49,11 @@ async fn empty_volume(context: &Context, pod: &Pod, container: &Container) -> Op
         Some(Mount { path: mount.mount_path.clone(), source, is_claim })
     });
     let mounts = Some(Vec::from_iter(mounts)).filter(|mounts| !mounts.is_empty())?;
-    let (layers, turn) = (context.runtime.layers(&container.id).await.ok()?, TURN.acquire().await.ok()?);
-    untrusted::blocking(move || (misplaced(mounts, layers), turn).0).await.ok()?
+    let (layers, key) = (
+        context.runtime.layers(&container.id).await.ok()?,
+        format!("the volumes of {}/{}", spec::uid(pod), container.name),
+    );
+    untrusted::blocking_within(&key, TIMEOUT, move || misplaced(mounts, layers)).await.ok()?
 }
 
 async fn newer_digest(context: &Context, pod: &Pod, container: &Container) -> Option<String> {

@@ -4,13 +4,14 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use futures::stream::{self, StreamExt as _};
 use k8s_openapi::api::core::v1::Pod;
 use keelson_wire::observation::strain::Kind;
 use keelson_wire::observation::{Observations, Strain};
-use nix::sys::statvfs::{FsFlags, statvfs};
-use tokio::sync::Semaphore;
+use nix::sys::statvfs::{FsFlags, Statvfs};
 
 use crate::context::Context;
+use crate::machine::readings::status_within;
 use crate::pods::{cgroups, state_file};
 use crate::runtime::{Container, ContainerFilter, ContainerState, Count, Counts};
 use crate::{spec, volumes};
@@ -25,14 +26,16 @@ const WINDOW: Duration = Duration::from_millis(600);
 const NEAR_MEMORY_LIMIT: u64 = 90;
 const FULL: u64 = 98;
 const VOLUME_TIMEOUT: Duration = Duration::from_millis(1500);
+/// Volumes that are measured at once.
+const PARALLEL: usize = 16;
 
 pub async fn of(context: &Context, pods: &[Arc<Pod>]) -> Observations {
     let (of_containers, of_volumes) = tokio::join!(of_containers(context, pods), of_volumes(context, pods));
     let mut seen = Observations::default();
-    for (strains, what) in [(of_containers, "what containers use"), (of_volumes, "how full volumes are")] {
-        seen.unseen.extend(strains.is_none().then(|| what.to_owned()));
-        seen.strains.extend(strains.into_iter().flatten());
-    }
+    let (of_volumes, has_all_volumes) = of_volumes.unwrap_or_default();
+    seen.unseen.extend(of_containers.is_none().then(|| "what containers use".to_owned()));
+    seen.unseen.extend((!has_all_volumes).then(|| "how full volumes are".to_owned()));
+    seen.strains.extend(of_containers.into_iter().flatten().chain(of_volumes));
     seen
 }
 
@@ -86,9 +89,8 @@ fn is_throttled(before: (u64, u64), now: (u64, u64), age: Duration) -> bool {
     now.0 >= before.0 + 3 || (now.0 * 4 >= now.1 && now.0 * 10 >= of_life)
 }
 
-async fn of_volumes(context: &Context, pods: &[Arc<Pod>]) -> Option<Vec<Strain>> {
-    // A file server that hangs holds one thread, and not one for each request.
-    static TURN: Semaphore = Semaphore::const_new(1);
+/// The volumes that are full, and whether all have responded.
+async fn of_volumes(context: &Context, pods: &[Arc<Pod>]) -> Option<(Vec<Strain>, bool)> {
     let mut paths: Vec<(String, String, PathBuf)> = Vec::new();
     for sandbox in context.runtime.sandboxes().await.ok()?.into_iter().filter(|sandbox| sandbox.ready) {
         let Some(pod) = pods.iter().find(|pod| spec::uid(pod) == sandbox.pod.uid) else { continue };
@@ -102,15 +104,19 @@ async fn of_volumes(context: &Context, pods: &[Arc<Pod>]) -> Option<Vec<Strain>>
             }
         }
     }
-    let measuring = async {
-        let turn = TURN.acquire().await.ok()?;
-        crate::untrusted::blocking(move || (paths.iter().filter_map(full).collect(), turn).0).await.ok()
-    };
-    tokio::time::timeout(VOLUME_TIMEOUT, measuring).await.ok()?
+    let (count, deadline) = (paths.len(), tokio::time::sleep(VOLUME_TIMEOUT));
+    let measured = stream::iter(paths).map(|(pod_uid, name, path)| async move {
+        full(&pod_uid, &name, status_within(&path, Duration::MAX).await.ok()?)
+    });
+    let measured: Vec<_> = measured.buffer_unordered(PARALLEL).take_until(deadline).collect().await;
+    let has_all = measured.len() == count;
+    Some((measured.into_iter().flatten().collect(), has_all))
 }
 
-fn full((pod_uid, name, path): &(String, String, PathBuf)) -> Option<Strain> {
-    let status = statvfs(path).ok().filter(|status| !status.flags().contains(FsFlags::ST_RDONLY))?;
+fn full(pod_uid: &str, name: &str, status: Statvfs) -> Option<Strain> {
+    if status.flags().contains(FsFlags::ST_RDONLY) {
+        return None;
+    }
     let (size, free) = (status.blocks() * status.fragment_size(), status.blocks_available() * status.fragment_size());
     let limits = [(Kind::VolumeBytes, size, free), (Kind::VolumeInodes, status.files(), status.files_available())];
     let (kind, total, free) =

@@ -1,34 +1,44 @@
 //! What volumes, containers and logs take of their disks.
 //!
 //! That means walking through directories, and asking file servers that may hang. So there is one measurement at a time, it
-//! serves for a while, and who has waited long enough gets the one before.
+//! serves for a while, and who has waited long enough gets the one before. A volume that hangs is left out.
 
 use std::collections::HashMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures::stream::{self, StreamExt as _};
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::Pod;
-use nix::sys::statvfs::statvfs;
+use k8s_openapi::api::core::v1::{self, Pod};
 use parking_lot::Mutex;
 
 use crate::context::Context;
+use crate::machine::readings::status_within;
 use crate::pods::state_file;
 use crate::runtime::{ContainerFilter, Space};
 use crate::spec;
+use crate::untrusted::FILE_SYSTEM_TIMEOUT;
 use crate::volumes::{self, claimed};
 
 const SERVES_FOR: Duration = Duration::from_secs(10);
 /// A measurement that took long serves for so many times as long.
 const THRIFT: u32 = 20;
+const SERVES_AT_MOST: Duration = Duration::from_secs(300);
 const TIMEOUT: Duration = Duration::from_secs(3);
+/// For the size of a mounted file system.
+const MOUNT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Volumes that are measured at once.
+const PARALLEL: usize = 8;
 
 #[derive(Default)]
 pub struct Disks {
     pub at: Timestamp,
     /// The agent's own.
     pub node: FileSystem,
+    /// That of images and writable layers.
+    pub of_images: FileSystem,
+    pub of_logs: FileSystem,
     /// Bytes.
     pub images: u64,
     /// What each wrote over its image, and its logs; by the container's id.
@@ -54,8 +64,9 @@ pub struct FileSystem {
 }
 
 impl FileSystem {
-    fn at(path: &Path) -> Option<FileSystem> {
-        let status = statvfs(path).ok()?;
+    /// `None` for a file system that does not respond, and for what is no directory.
+    async fn at(path: &Path) -> Option<FileSystem> {
+        let status = status_within(path, MOUNT_TIMEOUT).await.ok()?;
         let space = |blocks: u64, inodes: u64| Space { bytes: blocks * status.fragment_size(), inodes };
         let taken =
             (status.blocks().saturating_sub(status.blocks_free()), status.files().saturating_sub(status.files_free()));
@@ -87,7 +98,7 @@ impl Gauge {
                 if let Some(disks) = measure(context, pods).await {
                     *last.lock() = Arc::new(disks);
                 }
-                *turn = Some(Instant::now() + SERVES_FOR.max(begun.elapsed() * THRIFT));
+                *turn = Some(Instant::now() + (begun.elapsed() * THRIFT).clamp(SERVES_FOR, SERVES_AT_MOST));
             });
             let _ = measuring.await;
         };
@@ -97,50 +108,49 @@ impl Gauge {
 }
 
 async fn measure(context: Context, pods: Vec<Arc<Pod>>) -> Option<Disks> {
-    let runtime = &context.runtime;
-    let mut written = Vec::new();
+    let (runtime, root) = (&context.runtime, &context.node.root_dir);
+    let images = runtime.images().await.ok()?.iter().map(|image| image.size).sum();
+    let of_logs = FileSystem::at(runtime.log_directory()).await;
+    let mut containers = HashMap::new();
     for container in runtime.containers(&ContainerFilter::default()).await.ok()? {
         if container.is_running() {
-            written.push((runtime.written(&container).await.unwrap_or_default(), container));
+            let written = runtime.written(&container).await.unwrap_or_default();
+            let logs = if of_logs.is_some() { Space::of_logs(&container).await.ok() } else { None };
+            containers.insert(container.id, (written, logs.unwrap_or_default()));
         }
     }
-    let images = runtime.images().await.ok()?.iter().map(|image| image.size).sum();
-    let walk = move || {
-        let root = &context.node.root_dir;
-        let containers = written.into_iter().map(|(written, container)| {
-            let logs = container.log_path.parent().and_then(|logs| Space::below(logs).ok());
-            (container.id, (written, logs.unwrap_or_default()))
-        });
-        Some(Disks {
-            at: Timestamp::now(),
-            node: FileSystem::at(root)?,
-            images,
-            containers: containers.collect(),
-            volumes: pods.iter().filter(|pod| !spec::has_ended(pod)).flat_map(|pod| volumes_of(root, pod)).collect(),
-        })
-    };
-    crate::untrusted::blocking(walk).await.ok()?
+    let mut volumes = Vec::new();
+    for pod in pods.iter().filter(|pod| !spec::has_ended(pod)) {
+        volumes.extend(spec::spec(pod).volumes.iter().flatten().map(|volume| measure_volume(root, pod, volume)));
+    }
+    let volumes: Vec<_> = stream::iter(volumes).buffered(PARALLEL).collect().await;
+    let node = FileSystem::at(root).await?;
+    Some(Disks {
+        at: Timestamp::now(),
+        node,
+        of_images: FileSystem::at(runtime.image_directory().await.ok()?).await?,
+        of_logs: of_logs.unwrap_or(node),
+        images,
+        containers,
+        volumes: volumes.into_iter().flatten().collect(),
+    })
 }
 
 /// A volume behind a claim tells of the file system that it lies on, one of the pod's own of what is in it.
-fn volumes_of(root: &Path, pod: &Pod) -> Vec<Volume> {
+async fn measure_volume(root: &Path, pod: &Pod, volume: &v1::Volume) -> Option<Volume> {
     let directory = state_file::directory(root, spec::uid(pod));
-    let declared = spec::spec(pod).volumes.iter().flatten();
-    let measured = declared.filter(|volume| volume.host_path.is_none()).filter_map(|volume| {
-        let path = volumes::path(&directory, volume).filter(|path| path.is_dir())?;
-        let mut file_system = FileSystem::at(&path)?;
-        let is_own = claimed::path(&directory, volume).is_none() && volume.nfs.is_none() && volume.image.is_none();
-        if is_own {
-            file_system.used = Space::below(&path).ok()?;
-        }
-        Some(Volume {
-            pod_uid: spec::uid(pod).to_owned(),
-            namespace: spec::namespace(pod).to_owned(),
-            name: volume.name.clone(),
-            claim: keelson_client::storage::claim_behind(spec::name(pod), volume),
-            is_ephemeral: is_own && volume.empty_dir.as_ref().is_none_or(|one| one.medium.as_deref() != Some("Memory")),
-            file_system,
-        })
-    });
-    measured.collect()
+    let path = volumes::path(&directory, volume).filter(|_| volume.host_path.is_none())?;
+    let mut file_system = FileSystem::at(&path).await?;
+    let is_own = claimed::path(&directory, volume).is_none() && volume.nfs.is_none() && volume.image.is_none();
+    if is_own {
+        file_system.used = tokio::time::timeout(FILE_SYSTEM_TIMEOUT, Space::measure(path)).await.ok()?.ok()?;
+    }
+    Some(Volume {
+        pod_uid: spec::uid(pod).to_owned(),
+        namespace: spec::namespace(pod).to_owned(),
+        name: volume.name.clone(),
+        claim: keelson_client::storage::claim_behind(spec::name(pod), volume),
+        is_ephemeral: is_own && volume.empty_dir.as_ref().is_none_or(|one| one.medium.as_deref() != Some("Memory")),
+        file_system,
+    })
 }

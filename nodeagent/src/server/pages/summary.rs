@@ -28,8 +28,9 @@ impl Summary<'_> {
     fn node(&self, sample: &Sample) -> Value {
         let (at, memory, pids) = (&self.at, sample.readings.memory, sample.readings.pids);
         let busy = u64::try_from(sample.node_busy.as_nanos()).unwrap_or(u64::MAX);
-        let images = self.on_the_node(Space { bytes: self.disks.images, inodes: 0 });
-        let written = self.on_the_node(self.disks.containers.values().map(|(written, _)| *written).sum());
+        let images = self.part_of(self.disks.of_images, Space { bytes: self.disks.images, inodes: 0 });
+        let written =
+            self.part_of(self.disks.of_images, self.disks.containers.values().map(|(written, _)| *written).sum());
         json!({
             "nodeName": sample.node,
             "startTime": sample.booted.map(time),
@@ -62,7 +63,7 @@ impl Summary<'_> {
             "memory": self.memory(all),
             "network": self.network(&running.interfaces),
             "volume": volumes.iter().map(|volume| self.volume(volume)).collect::<Vec<_>>(),
-            "ephemeral-storage": self.on_the_node(ephemeral),
+            "ephemeral-storage": self.part_of(self.disks.node, ephemeral),
             "process_stats": {"process_count": running.sum(|one| one.usage.pids)},
         })
     }
@@ -74,8 +75,8 @@ impl Summary<'_> {
             "startTime": time(one.started_at),
             "cpu": self.cpu(one.usage.cpu_nanoseconds, self.rate(one)),
             "memory": self.memory(std::slice::from_ref(one)),
-            "rootfs": space.map(|(written, _)| self.on_the_node(*written)),
-            "logs": space.map(|(_, logs)| self.on_the_node(*logs)),
+            "rootfs": space.map(|(written, _)| self.part_of(self.disks.of_images, *written)),
+            "logs": space.map(|(_, logs)| self.part_of(self.disks.of_logs, *logs)),
         })
     }
 
@@ -132,8 +133,8 @@ impl Summary<'_> {
         stats
     }
 
-    fn on_the_node(&self, used: Space) -> Value {
-        self.file_system(&FileSystem { used, ..self.disks.node })
+    fn part_of(&self, disk: FileSystem, used: Space) -> Value {
+        self.file_system(&FileSystem { used, ..disk })
     }
 
     fn file_system(&self, FileSystem { capacity, available, used }: &FileSystem) -> Value {
