@@ -1,5 +1,6 @@
 //! A CSI driver and its registrar for the end-to-end tests, to run in a pod. Volumes are directories below `/disks`; a raw one is
-//! a device full of zeros. It prints each call with the texts in it, and refuses calls that come out of order.
+//! a device full of zeros. It prints each call with the texts in it, and refuses calls that come out of order. While
+//! a file `/disks/METHOD` exists, that method does nothing and returns the gRPC code in the file.
 
 mod plugin_protocol;
 
@@ -39,6 +40,11 @@ async fn serve(request: Request<Incoming>) -> Result<Response<tonic::body::Body>
     let body = request.into_body().collect().await?.to_bytes();
     let texts: String = body.iter().map(|byte| if byte.is_ascii_graphic() { char::from(*byte) } else { ' ' }).collect();
     println!("{method} {texts}");
+    match fs::read(format!("/disks/{method}")).map(|code| tonic::Code::from_bytes(&code)) {
+        Ok(tonic::Code::Ok) => return response(&[]),
+        Ok(code) => return Ok(tonic::Status::new(code, "nothing was done").into_http()),
+        Err(_) => {}
+    }
     let reply = match respond(&method, &body[5..]) {
         Ok(reply) => reply,
         Err(error) => {

@@ -71,6 +71,7 @@ pub fn all() -> Vec<Scenario<World>> {
     on_the_cluster.extend(applications::SCENARIOS);
     on_the_cluster.extend(storage::SCENARIOS);
     on_the_cluster.extend(pods::scenarios());
+    on_the_cluster.extend(bounds::SCENARIOS);
     on_the_cluster.extend(policies::SCENARIOS);
     on_the_cluster.extend(admission_policies::SCENARIOS);
     on_the_cluster.extend(conformance::SCENARIOS);
@@ -98,7 +99,6 @@ pub fn all() -> Vec<Scenario<World>> {
     scenarios.extend(steady::SCENARIOS);
     scenarios.extend(liveness::SCENARIOS);
     scenarios.extend(hangs::SCENARIOS);
-    scenarios.extend(bounds::SCENARIOS);
     scenarios.extend(configuration::SCENARIOS);
     scenarios.extend(explain::SCENARIOS);
     scenarios.push(marks::SCENARIO);
@@ -121,7 +121,6 @@ pub fn long() -> Vec<Scenario<World>> {
         .chain(steady::LONG)
         .chain(liveness::LONG)
         .chain(hangs::LONG)
-        .chain(bounds::LONG)
         .chain(incarnations::LONG)
         .chain([store_power::LONG, tenfold::LONG])
         .chain(disks::LONG)

@@ -100,6 +100,8 @@ fn the_greedy_pod_goes(resource: &str, filling: &str) -> Result<()> {
         let taints = call(&machine, "GET", "/api/v1/nodes/node-1", None)?["spec"]["taints"].to_string();
         if taints.contains("disk-pressure") { Ok(()) } else { Err(taints.into()) }
     })?;
+    let conditions = call(&machine, "GET", "/api/v1/nodes/node-1", None)?["status"]["conditions"].to_string();
+    assert_eq!(conditions.contains("too few free inodes"), resource == "inodes", "{conditions}");
     assert_eq!(call(&machine, "GET", POD, None)?["status"]["phase"], "Running");
     Ok(())
 }

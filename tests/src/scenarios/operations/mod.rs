@@ -27,7 +27,7 @@ pub const SCENARIOS: [Scenario<World>; 12] = [
     Scenario::apart("ops-upgrades", upgrades::from_the_oldest_data_forth_and_back),
 ];
 
-const IMAGE: &str = "offline:1";
+pub const IMAGE: &str = "offline:1";
 const POD: &str = "/api/v1/namespaces/default/pods/steady";
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 pub const SECRETS: &str = "/api/v1/namespaces/default/secrets";
@@ -48,7 +48,7 @@ pub fn store_holds(machine: &Machine, words: &str) -> Result<bool> {
     Ok(run("grep", &["-rqaF", "-e", words, &path(machine, "var/lib/keelson/store")], None)?.succeeded())
 }
 
-fn path(machine: &Machine, below: &str) -> String {
+pub fn path(machine: &Machine, below: &str) -> String {
     machine.cluster.root().join(below).display().to_string()
 }
 
@@ -57,7 +57,7 @@ pub fn assert_refused(outcome: Result<String>, words: &str) {
     assert!(outcome.as_ref().is_err_and(|error| error.to_string().contains(words)), "not {words:?}: {outcome:?}");
 }
 
-fn load_image(machine: &Machine) -> Result<()> {
+pub fn load_image(machine: &Machine) -> Result<()> {
     let file = path(machine, "image.tar");
     std::fs::write(&file, busybox()?.as_docker_saves_it(IMAGE)?)?;
     assert!(machine.keelson("images", &["load", &file])?.contains("docker.io/library/offline:1"));

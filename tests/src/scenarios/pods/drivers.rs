@@ -17,8 +17,9 @@ const CLAIMS: &str = "/api/v1/namespaces/csi/persistentvolumeclaims";
 fn story(world: &mut World) -> Result<()> {
     let kubectl = world.namespace("csi")?;
     install(world, &kubectl)?;
-    claim(&kubectl, "files", "Filesystem")?;
-    claim(&kubectl, "raw", "Block")?;
+    claim(&kubectl, "files", "files", "Filesystem")?;
+    claim(&kubectl, "restored", "files", "Filesystem")?;
+    claim(&kubectl, "raw", "raw", "Block")?;
     let mut spec = idle(world)?;
     spec["nodeName"] = "node-1".into();
     spec["securityContext"] = json!({ "runAsUser": 1000, "fsGroup": 2000 });
@@ -43,17 +44,25 @@ fn story(world: &mut World) -> Result<()> {
     world.cluster.keelson("down", &["--grace-period=0".to_owned()])?;
     let mounts = std::fs::read_to_string("/proc/self/mounts")?;
     assert!(!mounts.contains(&format!(" {}/var/lib/keelson/", world.cluster.root().display())), "{mounts}");
+    // The inline volume comes back empty, and has to be given to the fsGroup again.
+    let disks = world.cluster.root().join("disks");
+    for inline in disks.read_dir()?.flatten().filter(|disk| disk.file_name().to_string_lossy().starts_with("csi-")) {
+        std::fs::remove_dir_all(inline.path())?;
+    }
     world.cluster.up(world.shape, &world.flags())?;
-    let again = || shell(&kubectl, "first", "cat /files/note; head -c 3 /dev/raw | wc -c");
+    let again = || shell(&kubectl, "first", "touch /inline/y; cat /files/note; head -c 3 /dev/raw | wc -c");
     assert_eq!(eventually("the pod has its volumes again", again)?, "kept\n3");
     grow(&kubectl)?;
 
-    // The disks are for one node at a time, and an agent that was killed still knows what to give back.
+    // The disks are for one node at a time, also under another PersistentVolume's name, and an agent that was killed still knows
+    // what to give back.
+    spec["volumes"][0]["persistentVolumeClaim"]["claimName"] = "restored".into();
     spec["nodeName"] = "node-2".into();
     spec["restartPolicy"] = "Never".into();
-    spec["containers"][0]["command"] = json!(["grep", "kept", "/files/note"]);
+    spec["containers"][0]["command"] =
+        json!(["sh", "-ec", "until test -e /files/end; do sleep 0.1; done; grep kept /files/note"]);
     create(&kubectl, "second", spec)?;
-    event(&kubectl, "second", "FailedAttachVolume", "Volume is already used by pod(s) first")?;
+    event(&kubectl, "second", "FailedAttachVolume", r#""restored" Volume is already used by pod(s) first"#)?;
     let agent = Pid::from_raw(world.cluster.pid_of("nodeagent-node-1")?);
     kill(agent, Signal::SIGSTOP)?;
     let deleted = kubectl.run("delete pod first --force --grace-period=0");
@@ -75,14 +84,28 @@ fn story(world: &mut World) -> Result<()> {
     }
     assert!(!calls.contains("refused"), "{calls}");
 
+    // Whatever the driver responds, a disk stays for as long as it is mounted.
+    let lies = [("NodeUnpublishVolume", "5"), ("NodeUnstageVolume", "0")];
+    lies.iter().try_for_each(|(method, code)| std::fs::write(disks.join(method), code))?;
+    std::fs::write(disks.join("disk-files/end"), "")?;
+    for (method, _) in lies {
+        event(&kubectl, "second", "FailedUnMount", &format!("is still mounted after {method}"))?;
+        assert!(kubectl.get("node node-2")?["status"]["volumesInUse"].to_string().contains("disk-files"));
+        std::fs::remove_file(disks.join(method))?;
+    }
+
     // A pod that has ended holds no disk.
     phase(&kubectl, "second", "Succeeded")?;
     attach(&kubectl, "node-2", 0)?;
     kubectl.run("delete pod second")?;
-    assert!(world.cluster.root().join("disks/disk-files/note").exists(), "the data went with a pod");
+    assert!(disks.join("disk-files/note").exists(), "the data went with a pod");
     kubectl.run("delete pods,persistentvolumeclaims --all")?;
     until(&kubectl, &format!("{STORAGE}/csinodes/node-1"), |node| node["spec"]["drivers"][0].is_null())?;
-    kubectl.run(&format!("delete persistentvolume/files persistentvolume/raw csidriver/{DRIVER}")).map(drop)
+    kubectl
+        .run(&format!(
+            "delete persistentvolume/files persistentvolume/restored persistentvolume/raw csidriver/{DRIVER}"
+        ))
+        .map(drop)
 }
 
 fn until(kubectl: &Kubectl, path: &str, holds: impl Fn(&Value) -> bool) -> Result<Value> {
@@ -119,10 +142,10 @@ fn install(world: &World, kubectl: &Kubectl) -> Result<()> {
         .map(drop)
 }
 
-fn claim(kubectl: &Kubectl, name: &str, mode: &str) -> Result<()> {
+fn claim(kubectl: &Kubectl, name: &str, disk: &str, mode: &str) -> Result<()> {
     let volume = json!({ "metadata": { "name": name }, "spec": {
         "accessModes": ["ReadWriteOnce"], "volumeMode": mode, "capacity": { "storage": "1Gi" },
-        "csi": { "driver": DRIVER, "volumeHandle": format!("disk-{name}"),
+        "csi": { "driver": DRIVER, "volumeHandle": format!("disk-{disk}"),
             "nodeStageSecretRef": { "namespace": "csi", "name": "key" } } } });
     kubectl.api.call("POST", "/api/v1/persistentvolumes", Some(&volume))?;
     let claim = json!({ "metadata": { "name": name }, "spec": {
