@@ -71,9 +71,13 @@ async fn a_container_that_outlives_its_shim_is_killed_before_it_counts_as_ended(
 #[tokio::test(flavor = "multi_thread")]
 async fn a_shim_that_containerd_has_given_up_goes_with_its_sandbox() {
     let (mut node, runtime, sandbox, container) = running_pod().await;
+    drop(runtime);
     signal_shim(&node, Signal::SIGSTOP);
     node.kill_containerd();
     node.start_containerd();
+    // A missing log does not show that the container never ran.
+    fs::remove_file(&container.log_path).expect("its log");
+    let runtime = node.connect().await;
     exited(&runtime, &container.id).await;
     assert!(!has_process(&container));
     runtime.remove_sandbox(&sandbox.id).await.expect("removed");
@@ -99,5 +103,17 @@ async fn a_command_fails_neither_for_a_silent_shim_nor_for_a_restart_of_containe
     node.start_containerd();
     fs::write(node.path("run/shm").join(&sandbox.id).join("go"), "").expect("told to end");
     assert_eq!(waiting.await.expect("no panic").expect("it ended"), 5);
+    runtime.remove_sandbox(&sandbox.id).await.expect("removed");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_container_whose_sandbox_dies_before_its_start_has_not_failed() {
+    let (node, runtime, sandbox, _) = running_pod().await;
+    let late = runtime.create_container(&sandbox, &container_spec("late", "true")).await.expect("created");
+    kill(Pid::from_raw(sandbox.pid as i32), Signal::SIGKILL).expect("the pause process");
+    eventually("the sandbox has died", async || runtime.sandboxes().await.is_ok_and(|all| !all[0].ready)).await;
+    runtime.start_container(&late.id).await.expect_err("it has no namespaces to join");
+    assert_eq!(runtime.container(&late.id).await.expect("state"), None);
+    assert_eq!(fs::read_dir(node.path("pods/db/containers/late")).expect("its directory").count(), 0);
     runtime.remove_sandbox(&sandbox.id).await.expect("removed");
 }

@@ -95,7 +95,7 @@ impl Runtime {
         let termination_message_file = self.make_termination_message_file(sandbox, spec)?;
         let volumes_home =
             sandbox.directory.join("containers").join(&spec.name).join(format!("volumes.{}", spec.attempt));
-        let made = async {
+        let made: Result<ContainerRecord, Error> = async {
             let mounts = self.prepare_snapshot(&id, &unpacked.chain_id).await?;
             let draft = Draft {
                 id: id.clone(),
@@ -159,7 +159,10 @@ impl Runtime {
             }
             Err(error) => {
                 self.remove_snapshot(&id).await?;
-                logs::remove_streams(&inner.options, &id)?;
+                // containerd may have the container after all, and only its mark shows that it never ran.
+                if !error.is_inconclusive() {
+                    logs::remove_streams(&inner.options, &id)?;
+                }
                 Err(error)
             }
         }
@@ -217,7 +220,7 @@ impl Runtime {
     }
 
     /// An error leaves the container Exited with reason `StartError` and exit code 128, or Created if containerd or the shim did
-    /// not respond before it could run.
+    /// not respond before it could run. One whose sandbox has died is removed.
     /// `redaction` is applied to the error, which also becomes the message of the container's end.
     pub(crate) async fn start_container_with(&self, id: &str, redaction: Redaction) -> Result<Container, Error> {
         let (runtime, id) = (self.clone(), id.to_string());
@@ -273,7 +276,12 @@ impl Runtime {
                     message: error.to_string(),
                 };
                 self.delete_task(id).await?;
-                self.settle(id, exit).await;
+                let _ = self.sync_sandbox(&row.record.sandbox_id).await;
+                match self.inner.table.sandbox(&row.record.sandbox_id) {
+                    Some(sandbox) if sandbox.ready => self.settle(id, exit).await,
+                    // The container has not failed, and gets its start in the pod's next sandbox.
+                    _ => self.remove_container(id).await?,
+                }
                 Err(error)
             }
         }
@@ -336,6 +344,9 @@ impl Runtime {
         missing_is_fine(self.inner.containerd.containers().delete(delete).await, "removing container")?;
         logs::remove_streams(&self.inner.options, id)?;
         logs::unlink(&self.inner.options, id, &row.record).map_err(Error::io("removing the log's link of", id))?;
+        if let Some(file) = &row.record.termination_message_file {
+            untrusted::remove_tree(file).map_err(Error::io("removing", file))?;
+        }
         self.inner.table.remove(id);
         Ok(())
     }

@@ -22,6 +22,8 @@ const SLOW: Duration = Duration::from_secs(5);
 const POLL_PERIOD: Duration = Duration::from_secs(3);
 const POLLS_UNTIL_REPORT: u32 = 2;
 const POLLS_BETWEEN_REPORTS: u32 = 20;
+/// The Node's condition makes `keelson status` fail, which a busy disk should not.
+const POLLS_UNTIL_CONDITION: u32 = 6;
 const POLLS_UNTIL_KILL: u32 = 10;
 /// This is longer than a call's deadline, because a shim responds to nothing while it creates a container.
 const POLLS_UNTIL_KILL_WITH_CONTAINERS: u32 = 50;
@@ -150,7 +152,21 @@ impl Runtime {
     pub(super) async fn kill_shim_if_distrusted(&self, sandbox_id: &str) {
         let is_distrusted = self.inner.shims.distrusted.lock().remove(sandbox_id).is_some();
         if is_distrusted {
-            kill(sandbox_id).await;
+            self.kill_shim(sandbox_id).await;
+        }
+    }
+
+    pub(super) async fn kill_shim(&self, sandbox_id: &str) {
+        // Or the exit of a container would restart it in a sandbox that is about to die.
+        self.sandbox_ended(sandbox_id);
+        let id = sandbox_id.to_owned();
+        match blocking_within(sandbox_id, FILE_SYSTEM_TIMEOUT, move || processes::shims_of(&id)).await.flatten() {
+            Ok(shims) => {
+                for shim in shims {
+                    processes::signal(shim, SIGKILL);
+                }
+            }
+            Err(error) => tracing::warn!(sandbox = sandbox_id, %error, "cannot find a shim"),
         }
     }
 
@@ -170,7 +186,7 @@ async fn poll(inner: Weak<Inner>, sandbox: Sandbox) {
         ticks.tick().await;
         let Some(runtime) = inner.upgrade().map(|inner| Runtime { inner }) else { return };
         let need = runtime.inner.shims.next_need(&sandbox.id, unmet);
-        let is_stalled = need.is_some() && silent_polls >= POLLS_UNTIL_REPORT;
+        let is_stalled = need.is_some() && silent_polls >= POLLS_UNTIL_CONDITION;
         runtime.damage().set_stalled((&sandbox.pod.namespace, &sandbox.pod.name), "the containerd shim", is_stalled);
         let Some(need) = need else { return };
         let containers = runtime.inner.table.containers(&filter);
@@ -198,22 +214,10 @@ async fn poll(inner: Weak<Inner>, sandbox: Sandbox) {
                     &sandbox,
                     "The pod's containerd shim did not respond, and is killed with the pod's containers",
                 );
-                kill(&sandbox.id).await;
+                runtime.kill_shim(&sandbox.id).await;
                 silent_polls = 0;
             }
         }
-    }
-}
-
-pub async fn kill(sandbox_id: &str) {
-    let id = sandbox_id.to_owned();
-    match blocking_within(sandbox_id, FILE_SYSTEM_TIMEOUT, move || processes::shims_of(&id)).await.flatten() {
-        Ok(shims) => {
-            for shim in shims {
-                processes::signal(shim, SIGKILL);
-            }
-        }
-        Err(error) => tracing::warn!(sandbox = sandbox_id, %error, "cannot find a shim"),
     }
 }
 

@@ -8,7 +8,7 @@ use tokio::time::timeout;
 
 use super::containerd::missing_is_fine;
 use super::occupancy::Occupancy;
-use super::shims::{self, Need};
+use super::shims::Need;
 use super::table::Row;
 use super::{Container, ContainerSpec, Error, Runtime, processes};
 
@@ -38,7 +38,7 @@ impl Runtime {
         }
         // A shim that responds and has missed the exit would never report it.
         if self.sync_container(id).await.is_ok() && !self.inner.table.require(id)?.ending {
-            shims::kill(&row.record.sandbox_id).await;
+            self.kill_shim(&row.record.sandbox_id).await;
         }
         Err(Error::Oci(format!("container {id} is still there {KILL_LIMIT:?} after it was killed")))
     }

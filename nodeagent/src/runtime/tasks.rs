@@ -99,8 +99,10 @@ impl Runtime {
                 wait_a_while(async move { runtime.task_ended(&ended, exit_code, finished_at).await }).await;
             }
             TaskState::Created if row.container.is_running() => return self.repeat_start(&row).await,
-            // It ran, and nobody can say how it ended.
-            TaskState::Absent if row.container.is_running() || row.record.log_path.exists() => {
+            // It never ran: whoever made it starts or replaces it.
+            TaskState::Created => {}
+            // It may have run, and nobody can say how it ended.
+            TaskState::Absent => {
                 self.inner.shims.distrust(&row.record.sandbox_id);
                 self.count_as_running(&row, row.container.pid);
                 let exit = Exit {
@@ -113,8 +115,6 @@ impl Runtime {
                 };
                 wait_a_while(async move { runtime.settle(&ended, exit).await }).await;
             }
-            // It never ran: whoever made it starts or replaces it.
-            TaskState::Created | TaskState::Absent => {}
         }
         Ok(())
     }
