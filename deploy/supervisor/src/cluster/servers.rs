@@ -48,19 +48,18 @@ struct Remembered {
     incarnation: u64,
 }
 
-fn read(layout: &Layout) -> Vec<Remembered> {
-    let text = files::retried(|| keelson_files::read(&file(layout))).unwrap_or_default();
-    serde_json::from_slice(&text).unwrap_or_default()
+fn read(layout: &Layout) -> Result<Vec<Remembered>> {
+    files::json_or_default(&file(layout))
 }
 
 /// None if the file is missing or damaged: the supervisor writes it anew.
 pub fn known(layout: &Layout) -> Vec<Server> {
-    read(layout).into_iter().map(|remembered| remembered.server).collect()
+    read(layout).unwrap_or_default().into_iter().map(|remembered| remembered.server).collect()
 }
 
 /// Servers of an earlier incarnation never take the place of those of a later one.
 pub fn remember(layout: &Layout, servers: &[Server], incarnation: u64) -> Result<()> {
-    match read(layout).iter().any(|remembered| remembered.incarnation > incarnation) {
+    match read(layout)?.iter().any(|remembered| remembered.incarnation > incarnation) {
         true => Ok(()),
         false => replace(layout, servers, incarnation),
     }
@@ -70,4 +69,20 @@ pub fn remember(layout: &Layout, servers: &[Server], incarnation: u64) -> Result
 pub fn replace(layout: &Layout, servers: &[Server], incarnation: u64) -> Result<()> {
     let all: Vec<Remembered> = servers.iter().map(|&server| Remembered { server, incarnation }).collect();
     files::write(&file(layout), &serde_json::to_vec(&all).expect("servers are always JSON"), 0o600)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_list_that_cannot_be_read_is_not_replaced() -> Result<()> {
+        let root = tempfile::tempdir().expect("a directory");
+        let layout = Layout::new(root.path());
+        files::directory(&layout.configuration(), 0o700)?;
+        std::os::unix::fs::symlink(file(&layout), file(&layout)).expect("a link to itself");
+        assert!(remember(&layout, &[], 0).is_err_and(|error| error.to_string().starts_with("cannot read")));
+        files::remove(&file(&layout))?;
+        remember(&layout, &[], 0)
+    }
 }

@@ -15,7 +15,7 @@ use keelson_files::{Draft, Durability, Durable, PARENTS, Volatile};
 use keelson_objects::schema::{Limits, parse_yaml};
 use nix::fcntl::{Flock, FlockArg};
 
-pub use reading::{Checked, Fault, exists, if_intact, is_damaged, read_checked, retried};
+pub use reading::{Checked, Fault, exists, if_intact, is_damaged, json_or_default, read_checked, retried};
 
 /// Writes a file whole, and creates its directory. One that is right already stays, which needs no room on the disk.
 pub fn write(path: &Path, content: &[u8], mode: u32) -> Result<()> {

@@ -40,6 +40,11 @@ pub fn if_intact<T>(file: &Path, how: impl Fn(&Path) -> io::Result<T>) -> Result
     }
 }
 
+/// For JSON that the supervisor writes anew if it is missing or damaged.
+pub fn json_or_default<T: Default + serde::de::DeserializeOwned>(file: &Path) -> Result<T> {
+    Ok(if_intact(file, keelson_files::read)?.and_then(|json| serde_json::from_slice(&json).ok()).unwrap_or_default())
+}
+
 /// Reads again after a read error that may pass.
 pub fn retried<T>(read: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     examine(read).map_err(|(Failure::Damaged(error) | Failure::Inconclusive(error))| error)

@@ -40,14 +40,13 @@ fn file(layout: &Layout) -> PathBuf {
 
 impl Contacts {
     pub fn load(layout: &Layout) -> Contacts {
-        let text = files::retried(|| keelson_files::read(&file(layout))).unwrap_or_default();
-        serde_json::from_slice(&text).unwrap_or_default()
+        files::json_or_default(&file(layout)).unwrap_or_default()
     }
 
     /// Writes only if something changes.
     pub fn change(layout: &Layout, change: impl FnOnce(&mut Contacts)) -> Result<()> {
         let _alone = Pairs::lock(layout)?;
-        let before = Contacts::load(layout);
+        let before: Contacts = files::json_or_default(&file(layout))?;
         let mut after = before.clone();
         change(&mut after);
         if after == before {

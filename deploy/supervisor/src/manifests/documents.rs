@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use keelson_cli::Result;
 use keelson_cli::manifests::{self, parse};
 use serde_json::Value;
 
@@ -10,19 +11,18 @@ use crate::files;
 
 const LARGEST_FILE: u64 = 32 << 20;
 
-pub fn paths(layout: &Layout) -> Vec<PathBuf> {
-    files::entries(&layout.manifests()).into_iter().filter(|path| manifests::is_yaml(path)).collect()
+/// It fails unless it has them all, because the objects of a file that is not listed are deleted.
+pub fn paths(layout: &Layout) -> Result<Vec<PathBuf>> {
+    let names = files::all_names(&layout.manifests())?.into_iter();
+    let names = names.filter(|name| name.to_str().is_some_and(|name| !keelson_files::is_draft(name)));
+    Ok(names.map(|name| layout.manifests().join(name)).filter(|path| manifests::is_yaml(path)).collect())
 }
 
 /// Each object with the file and line where it begins, and what could not be read. What others need comes first.
 pub fn read(layout: &Layout) -> (Vec<(String, Value)>, Vec<String>) {
     let (mut objects, mut errors) = (Vec::new(), Vec::new());
-    if let Err(error) = std::fs::read_dir(layout.manifests())
-        && error.kind() != std::io::ErrorKind::NotFound
-    {
-        errors.push(format!("{}: {error}", layout.manifests().display()));
-    }
-    for path in paths(layout) {
+    let paths = paths(layout).inspect_err(|error| errors.push(error.to_string()));
+    for path in paths.unwrap_or_default() {
         if path.metadata().is_ok_and(|file| !file.is_file() || file.len() > LARGEST_FILE) {
             errors.push(format!("{}: expected a regular file of at most {} MiB", path.display(), LARGEST_FILE >> 20));
             continue;

@@ -45,8 +45,8 @@ impl State {
         layout.state().join("manifests.json")
     }
 
-    fn load(layout: &Layout) -> Self {
-        files::json(&Self::file(layout)).unwrap_or_default()
+    fn load(layout: &Layout) -> Result<Self> {
+        files::json_or_default(&Self::file(layout))
     }
 
     fn save(&self, layout: &Layout) -> Result<()> {
@@ -56,7 +56,7 @@ impl State {
 
 /// Of the last attempt, for `keelson status`.
 pub fn errors(layout: &Layout) -> Vec<String> {
-    State::load(layout).errors
+    State::load(layout).map_or_else(|error| vec![error.to_string()], |state| state.errors)
 }
 
 /// The supervisor's part; never returns.
@@ -65,7 +65,8 @@ pub async fn keep(layout: &Layout) {
     let mut backoff = Backoff::new(POLL * 2, RESYNC);
     loop {
         next_poll(POLL).await;
-        let stamps: Vec<_> = documents::paths(layout).into_iter().map(|file| (files::stamp(&file), file)).collect();
+        let stamps: Vec<_> =
+            documents::paths(layout).unwrap_or_default().into_iter().map(|file| (files::stamp(&file), file)).collect();
         // A file that has just changed may be half written.
         if stamps != seen {
             (seen, due, was_whole) = (stamps, Instant::now(), false);
@@ -87,10 +88,13 @@ pub async fn keep(layout: &Layout) {
 
 /// Returns whether everything went well.
 async fn sync(layout: &Layout) -> Result<bool> {
-    let mut state = State::load(layout);
+    let mut state = State::load(layout)?;
     // Before the files are read, so that an edit in between counts as new at the next round.
-    let stamps: BTreeMap<_, _> =
-        documents::paths(layout).into_iter().map(|file| (file.clone(), files::stamp(&file))).collect();
+    let stamps: BTreeMap<_, _> = documents::paths(layout)
+        .unwrap_or_default()
+        .into_iter()
+        .map(|file| (file.clone(), files::stamp(&file)))
+        .collect();
     let (objects, mut errors) = documents::read(layout);
     if objects.is_empty() && errors.is_empty() && state.objects.is_empty() && state.errors.is_empty() {
         return Ok(true);
