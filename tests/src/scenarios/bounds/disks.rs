@@ -1,6 +1,6 @@
 //! containerd and the logs each have a disk of their own, which fills up.
 
-use super::{run, shows, status};
+use super::{run, shows, status, until};
 use crate::harness::{Fleet, Result, self_checking};
 use crate::scenarios::operations::{IMAGE, load_image, path};
 
@@ -33,7 +33,7 @@ pub fn of_containerd_and_of_logs() -> Result<()> {
     machine.shell(&format!(
         "fallocate -l $(($(df -k --output=avail {images} | tail -1) - 32 * 1024 + 500))K {images}/filler"
     ))?;
-    shows("false", || Ok(machine.shell(&format!("{ctr} images list -q"))?.contains("job")))?;
+    until("the job's image is gone", || Ok(!machine.shell(&format!("{ctr} images list -q"))?.contains("job")))?;
     assert_eq!(machine.kubectl("logs job")?, "finished\n");
     assert_eq!(status(&machine, "job")?["phase"], "Succeeded");
 

@@ -7,7 +7,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::json;
 
-use super::{run, shows};
+use super::{run, shows, until};
 use crate::harness::{self, Fleet, Result, eventually, side_by_side};
 use crate::scenarios::World;
 use crate::scenarios::operations::{IMAGE, load_image};
@@ -40,7 +40,7 @@ pub fn outlive_their_files_and_their_logger(world: &World) -> Result<()> {
         }
         assert_eq!(kubectl.get(&format!("pod {name}"))?["status"]["containerStatuses"][0]["restartCount"], 0);
         kubectl.run(&format!("delete pod {name}"))?;
-        shows("true", || Ok(logger_of(&directory).is_err() && !directory.exists()))
+        until("the logger and the logs are gone", || Ok(logger_of(&directory).is_err() && !directory.exists()))
     });
     stories.into_iter().collect()
 }
@@ -54,7 +54,9 @@ pub fn after_the_agent_was_down() -> Result<()> {
     machine.kubectl(&format!("run crasher --image={IMAGE} --command -- echo crashed"))?;
     shows("first", || machine.kubectl("logs talker"))?;
     let crashes = eventually("its logs", || logs_of(machine.cluster.root(), "default_crasher_"))?.join("crasher");
-    shows("true", || Ok(crashes.join("2.log").exists() && !crashes.join("0.log").exists()))?;
+    until("the third run has replaced the first log", || {
+        Ok(crashes.join("2.log").exists() && !crashes.join("0.log").exists())
+    })?;
     shows("crashed", || machine.kubectl("logs crasher --previous"))?;
 
     // The next agent finds what an earlier release has left, and a container without a logger.
@@ -64,7 +66,7 @@ pub fn after_the_agent_was_down() -> Result<()> {
     machine.signal("nodeagent", Signal::SIGKILL)?;
     eventually("the agent is back", || machine.kubectl("exec talker -- cp /etc/hostname /word"))?;
     shows("talker", || machine.kubectl("logs talker --tail=1"))?;
-    shows("false", || Ok(crashes.join("0.log.1").exists()))
+    until("the old log is gone", || Ok(!crashes.join("0.log.1").exists()))
 }
 
 fn logs_of(root: &Path, prefix: &str) -> Result<PathBuf> {

@@ -38,3 +38,7 @@ fn shows<Seen: ToString>(text: &str, read: impl Fn() -> Result<Seen>) -> Result<
         if seen.contains(text) { Ok(()) } else { Err(seen.into()) }
     })
 }
+
+fn until(what: &str, holds: impl Fn() -> Result<bool>) -> Result<()> {
+    eventually(what, || if holds()? { Ok(()) } else { Err("not yet".into()) })
+}
