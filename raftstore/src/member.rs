@@ -108,7 +108,7 @@ async fn start_with(options: Options, record: Option<PathBuf>, process: &Process
     // What was acknowledged before a restart must be visible before anybody asks.
     tokio::select! {
         recovered = recover(&consensus) => recovered?,
-        cause = until_failed(&consensus) => return Err(Error::Consensus(cause)),
+        cause = consensus.failed() => return Err(Error::Consensus(cause)),
         () = process.shutdown.begun() => return Ok(Running { consensus, client_addresses: Vec::new() }),
     }
     record.update(&consensus, instance).await;
@@ -144,7 +144,7 @@ impl Running {
     pub async fn until_ended(self, shutdown: &Shutdown) -> Result<(), Error> {
         let outcome = tokio::select! {
             () = shutdown.begun() => Ok(()),
-            cause = until_failed(&self.consensus) => Err(Error::Consensus(cause)),
+            cause = self.consensus.failed() => Err(Error::Consensus(cause)),
         };
         shutdown.begin();
         self.consensus.stop().await;
@@ -155,14 +155,6 @@ impl Running {
             tracing::warn!(%error, "the last checkpoint failed; the log has everything");
         }
         outcome
-    }
-}
-
-/// Resolves with the cause when the member can go on no longer.
-async fn until_failed(consensus: &Consensus) -> String {
-    tokio::select! {
-        cause = consensus.failed() => cause,
-        () = supervised!("stalls", consensus.heed_stalls()) => unreachable!("it never returns"),
     }
 }
 

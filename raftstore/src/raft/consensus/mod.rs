@@ -606,8 +606,10 @@ impl Consensus {
 
     /// Resolves with the cause when openraft can go on no longer: its disk failed. Polled now and then: openraft's
     /// metrics change with every write, and following them would wake a thread each time.
+    ///
+    /// The same poll heeds [`stalls`]. It belongs on the main thread, because a worker that blocks can take a task with it.
     pub async fn failed(&self) -> String {
-        let mut metrics = self.raft.server_metrics();
+        let (mut metrics, mut stalls) = (self.raft.server_metrics(), stalls::Monitor::new(self));
         loop {
             if let Some(cause) = self.failure() {
                 return cause;
@@ -617,6 +619,7 @@ impl Consensus {
                 return self.failure().unwrap_or_else(|| "Raft's core has ended".to_owned());
             }
             keelson_process::next_poll(FAILURE_POLL).await;
+            stalls.poll().await;
         }
     }
 
