@@ -92,6 +92,7 @@ impl Factory {
             counter: 0,
             probes: BTreeMap::new(),
             alarm: None,
+            volume_watch: None,
             done: false,
         }
     }
@@ -114,6 +115,7 @@ pub struct PodActor {
     counter: u64,
     probes: BTreeMap<(String, Kind), (String, Worker)>,
     alarm: Option<Task>,
+    volume_watch: Option<AbortOnDropHandle<()>>,
     /// The last status that the API server took, and the pod's version from then.
     reported: PodStatus,
     reported_version: String,
@@ -329,9 +331,8 @@ impl PodActor {
         }
     }
 
-    fn begin(&mut self, action: Action) {
-        let operation = operation_of(&action);
-        let mut job = Job {
+    fn job(&self) -> Job {
+        Job {
             context: self.context().clone(),
             pod: self.pod.clone(),
             directory: self.directory.clone(),
@@ -341,7 +342,12 @@ impl PodActor {
             sandbox: self.sandbox.clone(),
             leftover: None,
             hook_tried: false,
-        };
+        }
+    }
+
+    fn begin(&mut self, action: Action) {
+        let operation = operation_of(&action);
+        let mut job = self.job();
         match &action {
             Action::StartContainer { container, attempt, crash } => {
                 let unused =
@@ -360,6 +366,7 @@ impl PodActor {
                 self.give_up(&Operation::PostStart(container.clone()));
             }
             Action::Resize { .. } => self.memory.is_resized = false,
+            Action::StopSandbox { .. } => self.volume_watch = None,
             _ => {}
         }
         tracing::debug!(pod = spec::long_name(&self.pod), operation = operation.name(), "begins");

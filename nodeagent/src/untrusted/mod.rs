@@ -6,6 +6,7 @@
 
 mod deadline;
 mod handle;
+mod responding;
 mod tree;
 
 use std::io;
@@ -13,6 +14,7 @@ use std::path::PathBuf;
 
 pub use deadline::{FILE_SYSTEM_TIMEOUT, blocking_within};
 pub use handle::Handle;
+pub use responding::{Responder, await_response};
 pub use tree::{Mounts, is_too_deep, remove_tree, walk};
 
 /// Runs `work` on a thread of its own. Tokio's pool for blocking work is small and serves the whole node, so a few pods whose

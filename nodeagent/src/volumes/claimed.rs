@@ -23,11 +23,11 @@ pub(crate) fn target(link: &Path) -> Option<PathBuf> {
     links_in(link.parent()?).ok()?.into_iter().find(|(found, _)| found == link).map(|(_, target)| target)
 }
 
-/// The path that the agent touches to set a PersistentVolume up. One of a CSI driver has none.
-pub(crate) fn path_on_node(pod_directory: &Path, volume: &Volume, persistent: &PersistentVolume) -> Option<PathBuf> {
+/// The path of a local or a hostPath PersistentVolume.
+pub(crate) fn path_on_node(persistent: &PersistentVolume) -> Option<PathBuf> {
     let source = persistent.spec.as_ref()?;
     let named = source.local.as_ref().map(|local| &local.path).or(source.host_path.as_ref().map(|host| &host.path));
-    named.map(PathBuf::from).or_else(|| path(pod_directory, volume).filter(|_| source.nfs.is_some()))
+    named.map(PathBuf::from)
 }
 
 pub(super) fn is_read_only(volume: &Volume) -> bool {

@@ -11,9 +11,10 @@ use futures::StreamExt as _;
 use keelson_files::Volatile;
 use nix::mount::{MsFlags, mount};
 
+use super::directories::links_in;
 use super::tmpfs::unmount_below;
 use crate::machine::kubelet_directory::{self, is_same};
-use crate::untrusted::{blocking_within, if_found};
+use crate::untrusted::{await_response, blocking_within, if_found};
 
 const MOUNTS: &str = "volumes/kubernetes.io~local-volume";
 /// In a pod's directory: a link to each of its local volumes, by the PersistentVolume's name.
@@ -41,6 +42,9 @@ pub async fn mount_for_all_pods(root: &Path) -> io::Result<()> {
     }
     let mount = async |pod: io::Result<fs::DirEntry>| {
         let pod = pod?.path();
+        for (link, _) in links_in(&pod.join(NAMES))? {
+            await_response(&link, POD_TIMEOUT).await?;
+        }
         let key = pod.join(NAMES).display().to_string();
         blocking_within(&key, POD_TIMEOUT, move || mount_all(&pod)).await?
     };
@@ -61,18 +65,16 @@ pub fn release(pod_directory: &Path) -> io::Result<()> {
 }
 
 fn mount_all(pod_directory: &Path) -> io::Result<()> {
+    let _lock = lock(pod_directory)?;
     for link in if_found(fs::read_dir(pod_directory.join(NAMES)))?.into_iter().flatten() {
         let link = link?;
         let (content, target) = (link.path(), pod_directory.join(MOUNTS).join(link.file_name()));
-        // A volume that hangs does so here, before the lock. Its pod may have ended since.
-        let is_directory = content.is_dir();
-        let _lock = lock(pod_directory)?;
-        if !content.is_symlink() || is_same(&content, &target) {
+        if is_same(&content, &target) {
             continue;
         }
         // The volume's directory may have been lost, or replaced by another.
         unmount_below(&target)?;
-        if !is_directory {
+        if !content.is_dir() {
             // A backup must fail rather than find the volume empty.
             if_found(fs::remove_dir(&target))?;
             continue;

@@ -5,11 +5,11 @@ mod volumes;
 use std::collections::{BTreeSet, HashSet};
 use std::path::PathBuf;
 
-use keelson_cli::{Error, Progress, Result, say};
+use keelson_cli::{Progress, Result, say};
 use keelson_supervisor::cluster::{Cluster, Layout, Mark};
 use keelson_supervisor::daemon::{self, SHORT_GRACE, end_containers};
 use keelson_supervisor::files;
-use keelson_supervisor::machine::containers::{kill_all, remove_group};
+use keelson_supervisor::machine::containers::remove_group;
 use keelson_supervisor::machine::mounts::{self, real};
 use keelson_supervisor::machine::{self, Mount, Table, network};
 use keelson_supervisor::plan::{self, containerd};
@@ -68,7 +68,7 @@ pub async fn down(layout: &Layout, options: &Options) -> Result<()> {
         mounts::unmount(|table| table.of_pods(layout))
     };
     progress.step("Unmounting the pods' volumes", unmount).await?;
-    check_no_container_is_left(&cluster).await?;
+    daemon::check_no_container_is_left(&cluster).await?;
     let table = Table::read()?;
     if !purge {
         say!("\nThe cluster is stopped. `keelson up` starts it again; `keelson down --purge` removes it.");
@@ -107,20 +107,6 @@ async fn stop_containers(layout: &Layout, cluster: &Cluster, facts: &plan::Facts
     daemon::stop_agents(layout, cluster, facts).await;
     end_containers(layout, cluster, facts, grace).await;
     Ok(())
-}
-
-/// A process that waits in the kernel outlives its kill, and keeps the volumes of its container mounted.
-async fn check_no_container_is_left(cluster: &Cluster) -> Result<()> {
-    let mut left = Vec::new();
-    for node in cluster.node_names() {
-        left.extend(kill_all(&cluster.cgroup_root(&node)).await.iter().map(|pid| format!("process {pid} of {node}")));
-    }
-    if left.is_empty() {
-        return Ok(());
-    }
-    Err(Error::new("the cluster is stopped, but processes of its containers were killed and have not ended")
-        .listing(left)
-        .hint("bring back the disk or file server that /proc/PID/stack shows them waiting for, or reboot; then type the command again"))
 }
 
 async fn remove_kernel_state(layout: &Layout, cluster: &Cluster) -> Result<()> {

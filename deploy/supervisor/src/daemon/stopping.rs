@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use keelson_cli::{Result, output};
+use keelson_cli::{Error, Result, output};
 
 use crate::cluster::{Cluster, Layout};
 use crate::machine::containers::{self, processes_in};
 use crate::plan::{self, ProcessSpec};
-use crate::processes::{self, end_process, supervisor};
+use crate::processes::{self, GRACE, Presence, Record, end_process, supervisor};
 use crate::{files, runtime};
 
 /// Seconds that pods get whose data is about to be removed, and containers that no agent could end.
@@ -48,7 +48,8 @@ async fn end_pods(layout: &Layout, agent: &plan::ProcessSpec, grace: u32) {
 pub async fn stop_agents(layout: &Layout, cluster: &Cluster, facts: &plan::Facts) {
     supervisor::end(layout).await;
     for process in plan::processes(cluster, layout, facts).iter().filter(|process| process.is("nodeagent")) {
-        end_process(layout, process).await;
+        // One that stays has been killed, and starts nothing any more.
+        end_in_time(layout, process).await;
     }
 }
 
@@ -62,12 +63,38 @@ pub async fn stop(layout: &Layout, cluster: &Cluster, facts: &plan::Facts) -> Re
 pub async fn stop_processes(layout: &Layout, cluster: &Cluster, facts: &plan::Facts) -> Result<()> {
     let mut processes = plan::possible_processes(cluster, layout, facts);
     processes.sort_by_key(|process| process.stage);
+    let mut left = Vec::new();
     for process in processes {
-        end_process(layout, &process).await;
-        note_stop(layout, &process);
-        files::remove(&layout.process_record(&process.name))?;
+        if end_in_time(layout, &process).await {
+            note_stop(layout, &process);
+            files::remove(&layout.process_record(&process.name))?;
+        } else {
+            left.push(process.name);
+        }
     }
-    Ok(())
+    if left.is_empty() { Ok(()) } else { Err(unkillable(left)) }
+}
+
+/// Returns whether the kernel shows that the process is gone.
+async fn end_in_time(layout: &Layout, process: &ProcessSpec) -> bool {
+    let _ = tokio::time::timeout(3 * GRACE, end_process(layout, process)).await;
+    matches!(Record::find(layout, &process.name), Presence::Gone)
+}
+
+/// A process that waits in the kernel outlives its kill, and keeps the volumes of its container mounted.
+pub async fn check_no_container_is_left(cluster: &Cluster) -> Result<()> {
+    let mut left = Vec::new();
+    for node in cluster.node_names() {
+        let pids = containers::kill_all(&cluster.cgroup_root(&node)).await;
+        left.extend(pids.iter().map(|pid| format!("process {pid}, in a container of {node}")));
+    }
+    if left.is_empty() { Ok(()) } else { Err(unkillable(left)) }
+}
+
+fn unkillable(processes: Vec<String>) -> Error {
+    Error::new("all is stopped but these processes, which were killed and wait in the kernel")
+        .listing(processes)
+        .hint("bring back the disk or file server that they wait for, or reboot; then type the command again")
 }
 
 pub fn note_stop(layout: &Layout, process: &ProcessSpec) {

@@ -2,6 +2,7 @@
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{LinuxContainerUser, ResourceRequirements};
+use tokio_util::task::AbortOnDropHandle;
 
 use super::super::memory::{ImageState, Operation, PreviousInstance, Verdict};
 use super::super::message::{Done, Failure};
@@ -34,7 +35,11 @@ impl PodActor {
     fn succeed(&mut self, operation: &Operation, done: Done) {
         match operation {
             Operation::Prepare => self.memory.prepared = true,
-            Operation::MountVolumes => self.memory.volumes_ready = true,
+            Operation::MountVolumes => {
+                self.memory.volumes_ready = true;
+                self.volume_watch =
+                    Some(AbortOnDropHandle::new(self.context().tasks.spawn(self.job().watch_volumes())));
+            }
             Operation::StopSandbox => self.memory.durable.sandbox_released = true,
             Operation::CleanUp => self.memory.cleaned = true,
             Operation::Delete => self.memory.deleted = true,

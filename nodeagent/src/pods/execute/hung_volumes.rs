@@ -10,11 +10,12 @@ use k8s_openapi::api::core::v1::{Container, Volume};
 
 use super::super::message::Failure;
 use super::Job;
-use crate::untrusted::{FILE_SYSTEM_TIMEOUT, blocking_within};
+use crate::untrusted::{FILE_SYSTEM_TIMEOUT, Responder, await_response};
 use crate::volumes::claimed;
 use crate::{spec, volumes};
 
 const WARNING_PERIOD: Duration = Duration::from_secs(60);
+const WATCH_PERIOD: Duration = Duration::from_secs(20);
 
 impl Job {
     /// The path of a volume that is not on the agent's own disk or in memory.
@@ -25,17 +26,37 @@ impl Job {
         volumes::path(&self.directory, volume).filter(|_| volume.host_path.is_some() || volume.nfs.is_some())
     }
 
-    /// Fails only if the file system at `path` does not respond. All pods that wait for one path share one thread.
-    pub(super) async fn check_responds(&self, volume: &Volume, path: Option<PathBuf>) -> Result<(), volumes::Error> {
-        let Some(path) = path else { return Ok(()) };
-        let key = path.display().to_string();
-        // NFS and FUSE cache attributes, but ask their server for each statfs(2).
-        let checked = blocking_within(&key, FILE_SYSTEM_TIMEOUT, move || nix::sys::statfs::statfs(&path).is_ok()).await;
+    /// Fails only if the file system at `path` does not respond.
+    pub(super) async fn check_responds(
+        &self,
+        volume: &Volume,
+        path: Option<PathBuf>,
+    ) -> Result<Responder, volumes::Error> {
+        let Some(path) = path else { return Ok(Responder::Kernel) };
+        let checked = await_response(&path, FILE_SYSTEM_TIMEOUT).await;
         let pod = (spec::namespace(&self.pod), spec::name(&self.pod));
         self.context.runtime.damage().set_stalled(pod, &format!("volume {}", volume.name), checked.is_err());
-        checked
-            .map(drop)
-            .map_err(|error| volumes::Error::Refused { volume: volume.name.clone(), reason: error.to_string() })
+        checked.map_err(|error| volumes::Error::Refused { volume: volume.name.clone(), reason: error.to_string() })
+    }
+
+    /// Reports a volume that begins to hang under the running pod. Returns when none is left that has a server.
+    pub(in crate::pods) async fn watch_volumes(self) {
+        let declared = spec::spec(&self.pod).volumes.as_deref().unwrap_or_default();
+        futures::future::join_all(declared.iter().map(|volume| self.watch_volume(volume))).await;
+    }
+
+    async fn watch_volume(&self, volume: &Volume) {
+        while let Some(path) = self.foreign_path(volume) {
+            tokio::time::sleep(WATCH_PERIOD).await;
+            match self.check_responds(volume, Some(path)).await {
+                Ok(Responder::Kernel) => return,
+                Ok(Responder::Other) => {}
+                Err(_) => self.events.pod_warning(
+                    "VolumeNotResponding",
+                    &format!("The file system of volume {:?} does not respond", volume.name),
+                ),
+            }
+        }
     }
 
     /// runc would hang in such a volume, and with it the shim of all containers of the pod.

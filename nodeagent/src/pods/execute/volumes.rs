@@ -111,12 +111,10 @@ impl Job {
     /// With the name of the PersistentVolume, if that is a local one.
     async fn source(&self, volume: &Volume) -> Result<(Source, Option<String>), volumes::Error> {
         let csi = &self.context.csi;
-        if let Some(inline) = &volume.csi {
-            return Ok((Source::Ready(csi.provide(Wanted::inline(&self.pod, &volume.name, inline)).await?), None));
-        }
         let Some(name) = claim_behind(spec::name(&self.pod), volume) else {
             self.check_responds(volume, self.foreign_path(volume)).await?;
-            return Ok((Source::Pod, None));
+            let Some(inline) = &volume.csi else { return Ok((Source::Pod, None)) };
+            return Ok((Source::Ready(csi.provide(Wanted::inline(&self.pod, &volume.name, inline)).await?), None));
         };
         // Giving it to the pod's group again would undo the modes that its processes have set.
         let had_it = claimed::path(&self.directory, volume).is_some_and(|link| claimed::target(&link).is_some());
@@ -124,7 +122,7 @@ impl Job {
             let claim = format!("{}/{name}", spec::namespace(&self.pod));
             volumes::Error::Claim { volume: volume.name.clone(), claim, reason }
         })?;
-        self.check_responds(volume, claimed::path_on_node(&self.directory, volume, &persistent)).await?;
+        self.check_responds(volume, claimed::path_on_node(&persistent).or_else(|| self.foreign_path(volume))).await?;
         self.ensure_directory(volume, &persistent).await?;
         let is_local = persistent.spec.as_ref().is_some_and(|spec| spec.local.is_some());
         let local_name = persistent.metadata.name.clone().filter(|_| is_local);

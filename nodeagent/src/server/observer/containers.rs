@@ -49,6 +49,11 @@ async fn empty_volume(context: &Context, pod: &Pod, container: &Container) -> Op
         Some(Mount { path: mount.mount_path.clone(), source, is_claim })
     });
     let mounts = Some(Vec::from_iter(mounts)).filter(|mounts| !mounts.is_empty())?;
+    for mount in &mounts {
+        if mount.is_claim {
+            untrusted::await_response(&mount.source, TIMEOUT).await.ok()?;
+        }
+    }
     let (layers, key) = (
         context.runtime.layers(&container.id).await.ok()?,
         format!("the volumes of {}/{}", spec::uid(pod), container.name),

@@ -91,21 +91,28 @@ fn is_throttled(before: (u64, u64), now: (u64, u64), age: Duration) -> bool {
 
 /// The volumes that are full, and whether all have responded.
 async fn of_volumes(context: &Context, pods: &[Arc<Pod>]) -> Option<(Vec<Strain>, bool)> {
-    let mut paths: Vec<(String, String, PathBuf)> = Vec::new();
+    // Each has its pod, its name, its path, and whether it is in memory.
+    let mut paths: Vec<(String, String, PathBuf, bool)> = Vec::new();
     for sandbox in context.runtime.sandboxes().await.ok()?.into_iter().filter(|sandbox| sandbox.ready) {
         let Some(pod) = pods.iter().find(|pod| spec::uid(pod) == sandbox.pod.uid) else { continue };
         let (uid, directory) = (&sandbox.pod.uid, state_file::directory(&context.node.root_dir, &sandbox.pod.uid));
-        paths.push((uid.clone(), "/dev/shm".to_owned(), context.runtime.shared_memory(&sandbox.id)));
+        paths.push((uid.clone(), "/dev/shm".to_owned(), context.runtime.shared_memory(&sandbox.id), true));
         for volume in spec::spec(pod).volumes.iter().flatten() {
             let is_in_memory = volume.empty_dir.as_ref().is_some_and(|it| it.medium.as_deref() == Some("Memory"));
             let is_claimed = volume.persistent_volume_claim.is_some() || volume.ephemeral.is_some();
             if is_in_memory || is_claimed || volume.nfs.is_some() || volume.csi.is_some() {
-                paths.extend(volumes::path(&directory, volume).map(|path| (uid.clone(), volume.name.clone(), path)));
+                paths.extend(
+                    volumes::path(&directory, volume)
+                        .map(|path| (uid.clone(), volume.name.clone(), path, is_in_memory)),
+                );
             }
         }
     }
     let (count, deadline) = (paths.len(), tokio::time::sleep(VOLUME_TIMEOUT));
-    let measured = stream::iter(paths).map(|(pod_uid, name, path)| async move {
+    let measured = stream::iter(paths).map(|(pod_uid, name, path, is_in_memory)| async move {
+        if !is_in_memory {
+            crate::untrusted::await_response(&path, Duration::MAX).await.ok()?;
+        }
         full(&pod_uid, &name, status_within(&path, Duration::MAX).await.ok()?)
     });
     let measured: Vec<_> = measured.buffer_unordered(PARALLEL).take_until(deadline).collect().await;

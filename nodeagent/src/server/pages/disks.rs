@@ -18,7 +18,7 @@ use crate::machine::readings::status_within;
 use crate::pods::state_file;
 use crate::runtime::{ContainerFilter, Space};
 use crate::spec;
-use crate::untrusted::FILE_SYSTEM_TIMEOUT;
+use crate::untrusted::{FILE_SYSTEM_TIMEOUT, await_response};
 use crate::volumes::{self, claimed};
 
 const SERVES_FOR: Duration = Duration::from_secs(10);
@@ -140,8 +140,11 @@ async fn measure(context: Context, pods: Vec<Arc<Pod>>) -> Option<Disks> {
 async fn measure_volume(root: &Path, pod: &Pod, volume: &v1::Volume) -> Option<Volume> {
     let directory = state_file::directory(root, spec::uid(pod));
     let path = volumes::path(&directory, volume).filter(|_| volume.host_path.is_none())?;
-    let mut file_system = FileSystem::at(&path).await?;
     let is_own = claimed::path(&directory, volume).is_none() && volume.nfs.is_none() && volume.image.is_none();
+    if !is_own {
+        await_response(&path, MOUNT_TIMEOUT).await.ok()?;
+    }
+    let mut file_system = FileSystem::at(&path).await?;
     if is_own {
         file_system.used = tokio::time::timeout(FILE_SYSTEM_TIMEOUT, Space::measure(path)).await.ok()?.ok()?;
     }

@@ -1,5 +1,6 @@
 //! A shim or a volume hangs under a pod, and what pods leave behind on their node.
 
+mod hung_mount;
 mod leftovers;
 mod stalled_pods;
 

@@ -1,10 +1,8 @@
 //! Pods whose shim or volume hangs for good.
 
-use std::fs::{self, File};
-use std::os::fd::AsRawFd as _;
-use std::path::{Path, PathBuf};
+use std::fs;
+use std::path::Path;
 
-use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::{Value, json};
@@ -12,28 +10,8 @@ use serde_json::{Value, json};
 use super::super::World;
 use super::super::machines::until;
 use super::super::pods::{create, event, idle, phase};
+use super::hung_mount::HungMount;
 use crate::harness::{Kubectl, Result, eventually, run};
-
-/// A FUSE mount whose server never reads a request, for as long as this lives.
-struct HungMount {
-    point: PathBuf,
-    _device: File,
-}
-
-impl HungMount {
-    fn at(point: &Path) -> Result<HungMount> {
-        let device = File::options().read(true).write(true).open("/dev/fuse")?;
-        let options = format!("fd={},rootmode=40000,user_id=0,group_id=0", device.as_raw_fd());
-        mount(Some("hung"), point, Some("fuse"), MsFlags::empty(), Some(options.as_str()))?;
-        Ok(HungMount { point: point.to_owned(), _device: device })
-    }
-}
-
-impl Drop for HungMount {
-    fn drop(&mut self) {
-        let _ = umount2(&self.point, MntFlags::MNT_DETACH);
-    }
-}
 
 pub fn hold_up_only_themselves(world: &mut World) -> Result<()> {
     let kubectl = world.namespace("hangs")?;
@@ -75,13 +53,16 @@ pub fn hold_up_only_themselves(world: &mut World) -> Result<()> {
     until(1, "volume data of pod hangs/waiting", || said(world, &["status"]))?;
     kubectl.run("delete pod backup given-up mounted deleted --ignore-not-found --timeout=170s")?;
     kubectl.run("wait pod/crashed --for=jsonpath={.status.containerStatuses[0].restartCount}=1 --timeout=170s")?;
+    until(0, "hangs/given-up", || said(world, &["status"]))?;
+    kubectl.run("get --raw /api/v1/nodes/node-1/proxy/stats/summary")?;
+    world.cluster.keelson("restart", &["nodeagent".to_owned()])?;
     assert!(is_running(of_probed), "a silent shim fails no probe");
 
     drop(hung);
     phase(&kubectl, "waiting", "Running")?;
-    until(0, "volume data", || said(world, &["status"]))?;
 
     let _hung = HungMount::at(&share)?;
+    event(&kubectl, "waiting", "VolumeNotResponding", "data")?;
     world.cluster.keelson("down", &[])?;
     assert!(!is_running(of_probed), "no container outlives `down`");
     Ok(())
