@@ -49,11 +49,13 @@ impl Error {
 
     /// `cannot <verb> <path>: <why>`.
     pub fn file(verb: &str, path: &Path, error: std::io::Error) -> Self {
-        let kind = error.kind();
-        #[cfg(target_os = "linux")]
-        let error = keelson_files::describe(path, &error);
-        let this = Self::new(format!("cannot {verb} {}: {error}", path.display()));
-        match kind {
+        let because = |why: &dyn Display| Self::new(format!("cannot {verb} {}: {why}", path.display()));
+        let this = because(&error);
+        match error.kind() {
+            ErrorKind::StorageFull if crate::platform::lacks_inodes(path) => {
+                because(&"its file system has no free inodes")
+                    .hint("delete files on that disk and type the command again")
+            }
             ErrorKind::PermissionDenied => this.hint("run the command as root, for example with sudo"),
             ErrorKind::StorageFull => this.hint("make room on that disk and type the command again"),
             _ => this,

@@ -6,6 +6,6 @@ mod unix;
 mod windows;
 
 #[cfg(unix)]
-pub use unix::{exit_code, keep_files_private, open_browser, run};
+pub use unix::{exit_code, keep_files_private, lacks_inodes, open_browser, run};
 #[cfg(windows)]
-pub use windows::{exit_code, keep_files_private, open_browser, run};
+pub use windows::{exit_code, keep_files_private, lacks_inodes, open_browser, run};

@@ -46,3 +46,10 @@ pub fn open_browser(url: &str) -> Option<tempfile::NamedTempFile> {
     command.arg(file.path()).process_group(0).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     command.spawn().ok().map(|_| file)
 }
+
+/// The same as `keelson_files::lacks_inodes`, which is not built for macOS.
+pub fn lacks_inodes(path: &std::path::Path) -> bool {
+    const NEXT_TO_NONE: u8 = 16;
+    let usage = path.ancestors().find_map(|path| nix::sys::statvfs::statvfs(path).ok());
+    usage.is_some_and(|it| it.files() > 0 && it.files_available() < NEXT_TO_NONE.into() && it.blocks_available() > 0)
+}

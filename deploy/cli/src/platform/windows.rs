@@ -19,3 +19,7 @@ pub fn exit_code(ended: ExitStatus) -> i32 {
 pub fn open_browser(_url: &str) -> Option<tempfile::NamedTempFile> {
     None
 }
+
+pub fn lacks_inodes(_path: &std::path::Path) -> bool {
+    false
+}
