@@ -4,7 +4,8 @@
 //! minutes become one combined event. One source says at most 25 things at once of one object, and then one in five
 //! minutes.
 
-use std::collections::HashSet;
+use std::hash::{BuildHasher as _, Hash, RandomState};
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
@@ -30,7 +31,7 @@ pub(super) enum Verdict {
 
 #[derive(Default)]
 struct Similar {
-    messages: HashSet<String>,
+    messages: Vec<u64>,
     last: Option<Timestamp>,
 }
 
@@ -43,9 +44,9 @@ struct Sent {
 }
 
 pub(super) struct Correlator {
-    similar: Generations<String, Similar>,
-    sent: Generations<String, Sent>,
-    buckets: Generations<String, TokenBucket<Timestamp>>,
+    similar: Generations<u64, Similar>,
+    sent: Generations<u64, Sent>,
+    buckets: Generations<u64, TokenBucket<Timestamp>>,
 }
 
 impl Default for Correlator {
@@ -85,9 +86,10 @@ impl Correlator {
         }
         similar.last = Some(now);
         let message = event.message.clone().unwrap_or_default();
-        let is_new = !similar.messages.contains(&message);
+        let key = hash(&message);
+        let is_new = !similar.messages.contains(&key);
         if similar.messages.len() + usize::from(is_new) < SIMILAR {
-            similar.messages.insert(message);
+            similar.messages.extend(is_new.then_some(key));
             return event;
         }
         event.message = Some(format!("{COMBINED}{message}"));
@@ -113,8 +115,14 @@ impl Correlator {
 
 const COMBINED: &str = "(combined from similar events): ";
 
+/// The texts themselves would take megabytes after some thousand pods. The seed is random, so nobody can choose two that collide.
+fn hash(texts: impl Hash) -> u64 {
+    static SEED: LazyLock<RandomState> = LazyLock::new(RandomState::new);
+    SEED.hash_one(texts)
+}
+
 /// Source and object.
-fn object_key(event: &Event) -> String {
+fn object_key(event: &Event) -> u64 {
     let source = event.source.clone().unwrap_or_default();
     let about = &event.involved_object;
     let parts = [
@@ -127,20 +135,20 @@ fn object_key(event: &Event) -> String {
         about.api_version.as_deref(),
         about.field_path.as_deref(),
     ];
-    parts.map(Option::unwrap_or_default).join("\n")
+    hash(parts.map(Option::unwrap_or_default))
 }
 
 /// Source, object, type and reason.
-fn kind_key(event: &Event) -> String {
+fn kind_key(event: &Event) -> u64 {
     let kind = event.type_.as_deref().unwrap_or_default();
-    format!("{}\n{kind}\n{}", object_key(event), event.reason.as_deref().unwrap_or_default())
+    hash((object_key(event), kind, event.reason.as_deref().unwrap_or_default()))
 }
 
 /// All of the event but its time; combined events are one.
-fn event_key(event: &Event) -> String {
+fn event_key(event: &Event) -> u64 {
     let message = event.message.as_deref().unwrap_or_default();
     let message = if message.starts_with(COMBINED) { COMBINED } else { message };
-    format!("{}\n{message}", kind_key(event))
+    hash((kind_key(event), message))
 }
 
 #[cfg(test)]

@@ -60,7 +60,7 @@ pub fn of_many_pods(world: &mut World) -> Result<()> {
         after_a_tenth = after_a_tenth.or((done >= pods / 10).then_some(usage));
     }
     let before = after_a_tenth.ok_or("PODS is less than one Job")?;
-    // The crashing container may be running just now, and allocators return memory late.
+    // The crashing container may be running just now, and containerd removes snapshots late.
     eventually("the node uses what it did", || {
         let mut grown = usage(world)?;
         grown.retain(|what, amount| *amount > before[what] + allowance(what, before[what]));
@@ -68,11 +68,12 @@ pub fn of_many_pods(world: &mut World) -> Result<()> {
     })
 }
 
+/// Caches of a bounded size are still filling after a tenth of the pods, and the store's journal has more or fewer files open.
 fn allowance(what: &str, amount: u64) -> u64 {
     match what {
         "mounts" | "cgroups" | "shims" => 0,
         _ if what.ends_with("KiB") => (amount / 4).max(1024),
-        _ => 4,
+        _ => 8,
     }
 }
 
