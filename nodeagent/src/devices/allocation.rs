@@ -45,6 +45,9 @@ impl Devices {
     /// Gives a pod that has no running container the devices that it asks of plugins: those that it had, if they are healthy.
     pub async fn allocate(&self, pod: &Pod) -> Result<(), AllocationError> {
         let before = self.record(spec::uid(pod)).unwrap_or_default();
+        if before.is_unknown {
+            self.release(spec::uid(pod)).await.map_err(AllocationError::Unavailable)?;
+        }
         let limits = spec::all_containers(pod).flat_map(|(container, _)| limits(container));
         let mut resources: BTreeSet<&str> = limits.map(|(resource, _)| resource).collect();
         let had = |resource: &str| before.assignments.iter().any(|assignment| assignment.resource == resource);
@@ -62,7 +65,7 @@ impl Devices {
         let plugin = self.plugin(resource).await.map_err(AllocationError::Unavailable)?;
         let _lock = self.lock(resource).await;
         let healthy = self.inventory.borrow().healthy(resource);
-        let taken = self.taken_by_others(spec::uid(pod), resource);
+        let taken = self.taken_by_others(spec::uid(pod), resource).map_err(AllocationError::Unavailable)?;
         let mut pool = Pool::new(healthy.keys().filter(|id| !taken.contains(*id)).cloned().collect());
         let kept: Vec<&Assignment> = before.assignments.iter().filter(|one| one.resource == resource).collect();
         let can_keep = kept.iter().flat_map(|one| one.devices.keys()).all(|id| pool.free.contains(id));
@@ -96,10 +99,15 @@ impl Devices {
         found.ok_or_else(|| format!("no device plugin is registered for {resource}"))
     }
 
-    fn taken_by_others(&self, pod_uid: &str, resource: &str) -> BTreeSet<String> {
+    fn taken_by_others(&self, pod_uid: &str, resource: &str) -> Result<BTreeSet<String>, String> {
         let records = self.records.lock();
+        if let Some((uid, _)) = records.iter().find(|(_, record)| record.is_unknown) {
+            return Err(format!(
+                "the record of the devices of the pod with the UID {uid} cannot be read: delete that pod"
+            ));
+        }
         let others = records.iter().filter(|(uid, _)| *uid != pod_uid).flat_map(|(_, record)| &record.assignments);
-        others.filter(|one| one.resource == resource).flat_map(|one| one.devices.keys().cloned()).collect()
+        Ok(others.filter(|one| one.resource == resource).flat_map(|one| one.devices.keys().cloned()).collect())
     }
 }
 

@@ -31,6 +31,9 @@ impl Devices {
     /// Calls PreStartContainer of the plugins that ask for it.
     pub async fn before_start(&self, pod_uid: &str, container: &Container) -> Result<(Given, Extras), String> {
         let Some(record) = self.record(pod_uid) else { return Ok(Default::default()) };
+        if record.is_unknown {
+            return Err("the record of the pod's devices cannot be read: delete the pod".to_owned());
+        }
         let mut given = Given::default();
         let mut extras = Extras { kubelet_directory: self.root.clone(), ..Extras::default() };
         for assignment in record.assignments_of(&container.name) {

@@ -1,10 +1,11 @@
 //! What outlives the agent: the devices of each pod, in its directory, and the resources that plugins had registered.
 
 use std::collections::BTreeMap;
-use std::io::{self, ErrorKind};
+use std::io;
 use std::path::Path;
 
 use keelson_files::Durable;
+use keelson_files::damage::Failure;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -19,6 +20,9 @@ const RESOURCES_FILE: &str = "device-resources.v1.json";
 pub struct Record {
     pub assignments: Vec<Assignment>,
     pub claims: Vec<Claim>,
+    /// The file could not be read, so the pod may have any device.
+    #[serde(skip)]
+    pub is_unknown: bool,
 }
 
 /// The devices of one plugin that one container has.
@@ -75,7 +79,9 @@ impl Record {
     /// By the pod's uid.
     pub fn load_all(root: &Path) -> BTreeMap<String, Record> {
         let pods = std::fs::read_dir(root.join("pods")).into_iter().flatten().flatten();
-        pods.filter_map(|pod| Some((pod.file_name().into_string().ok()?, read(&pod.path().join(POD_FILE))?))).collect()
+        let load =
+            |pod: &Path| read(&pod.join(POD_FILE)).unwrap_or(Some(Record { is_unknown: true, ..Record::default() }));
+        pods.filter_map(|pod| Some((pod.file_name().into_string().ok()?, load(&pod.path())?))).collect()
     }
 
     /// Blocks until it is on disk: a driver must hear of the end of a claim also after a power failure.
@@ -90,22 +96,18 @@ impl Record {
 
 /// Each resource with the number of its healthy devices.
 pub fn load_resources(root: &Path) -> BTreeMap<String, i64> {
-    read(&root.join(RESOURCES_FILE)).unwrap_or_default()
+    read(&root.join(RESOURCES_FILE)).ok().flatten().unwrap_or_default()
 }
 
 pub fn save_resources(root: &Path, resources: BTreeMap<String, i64>) -> io::Result<()> {
     Durable.write(&root.join(RESOURCES_FILE), &serde_json::to_vec(&resources)?, 0o644)
 }
 
-fn read<T: DeserializeOwned>(path: &Path) -> Option<T> {
-    match keelson_files::read(path).and_then(|text| Ok(serde_json::from_slice(&text)?)) {
-        Ok(content) => Some(content),
-        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => None,
-        Err(error) => {
-            tracing::warn!(path = %path.display(), %error, "cannot read a file of allocated devices");
-            None
-        }
-    }
+fn read<T: DeserializeOwned>(path: &Path) -> io::Result<Option<T>> {
+    crate::damage::read_json(path).map_err(|(Failure::Damaged(error) | Failure::Inconclusive(error))| {
+        tracing::warn!(path = %path.display(), %error, "cannot read a file of allocated devices");
+        error
+    })
 }
 
 #[cfg(test)]
@@ -128,6 +130,8 @@ mod tests {
         record.save(root.path(), "pod").expect("saved");
         let loaded = serde_json::json!(Record::load_all(root.path())["pod"]);
         assert_eq!(loaded, serde_json::from_str::<serde_json::Value>(STORED).expect("JSON"));
+        std::fs::write(root.path().join("pods/pod").join(POD_FILE), "{").expect("damaged");
+        assert!(Record::load_all(root.path())["pod"].is_unknown);
         Record::default().save(root.path(), "pod").expect("removed");
         assert!(Record::load_all(root.path()).is_empty());
     }
