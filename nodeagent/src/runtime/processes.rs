@@ -21,6 +21,10 @@ pub fn is_running(pid: u32) -> bool {
     stat_field(pid, 3).is_some_and(|state| state != "Z")
 }
 
+pub fn parent(pid: u32) -> Option<u32> {
+    stat_field(pid, 4)?.parse().ok()
+}
+
 pub fn started_at(pid: u32) -> Option<SystemTime> {
     let ticks: u64 = stat_field(pid, 22)?.parse().ok()?;
     let system = fs::read_to_string("/proc/stat").ok()?;
@@ -30,16 +34,20 @@ pub fn started_at(pid: u32) -> Option<SystemTime> {
     Some(SystemTime::UNIX_EPOCH + Duration::from_secs(boot) + since_boot)
 }
 
-/// Returns when the process has ended, reaped or not. Fails before Linux 5.3, which has no pidfd_open(2).
-pub async fn ended(pid: u32) -> io::Result<()> {
+/// A descriptor that is readable once the process has ended, reaped or not. Fails before Linux 5.3.
+pub fn pidfd(pid: u32) -> io::Result<AsyncFd<OwnedFd>> {
     // SAFETY: the call takes two integers.
-    let descriptor = match Errno::result(unsafe { libc::syscall(libc::SYS_pidfd_open, pid, 0) }) {
-        Err(Errno::ESRCH) => return Ok(()),
-        opened => opened? as RawFd,
-    };
+    let descriptor = Errno::result(unsafe { libc::syscall(libc::SYS_pidfd_open, pid, 0) })? as RawFd;
     // SAFETY: the descriptor is new, and stays open for as long as the AsyncFd owns it.
-    let process = unsafe { AsyncFd::register_with_interest(OwnedFd::from_raw_fd(descriptor), Interest::READABLE) }?;
-    process.readable().await.map(drop)
+    Ok(unsafe { AsyncFd::register_with_interest(OwnedFd::from_raw_fd(descriptor), Interest::READABLE) }?)
+}
+
+/// Returns when the process has ended.
+pub async fn ended(pid: u32) -> io::Result<()> {
+    match pidfd(pid) {
+        Err(error) if error.raw_os_error() == Some(libc::ESRCH) => Ok(()),
+        process => process?.readable().await.map(drop),
+    }
 }
 
 /// Returns whether the signal was sent. It is a number because nix has no real-time signals.

@@ -201,7 +201,7 @@ async fn poll(inner: Weak<Inner>, sandbox: Sandbox) {
         }
         let mut rows = containers.iter().filter_map(|container| runtime.inner.table.row(&container.id));
         let has_running_containers = rows.any(|row| {
-            row.container.is_running() && !matches!(runtime.occupancy(&row.record.cgroup), Occupancy::Empty)
+            row.container.exit().is_none() && !matches!(runtime.occupancy(&row.record.cgroup), Occupancy::Empty)
         });
         match step(silent_polls, need, has_running_containers) {
             Step::Wait => {}

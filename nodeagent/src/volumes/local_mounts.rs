@@ -40,7 +40,7 @@ pub async fn mount_for_all_pods(root: &Path) -> io::Result<()> {
     if !root.join(MARK).exists() {
         keelson_files::overwrite(root.join(MARK), "")?;
     }
-    let mount = async |pod: io::Result<fs::DirEntry>| {
+    let mount = |pod: io::Result<fs::DirEntry>| async move {
         let pod = pod?.path();
         for (link, _) in links_in(&pod.join(NAMES))? {
             await_response(&link, POD_TIMEOUT).await?;

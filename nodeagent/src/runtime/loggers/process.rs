@@ -3,16 +3,16 @@
 use std::collections::{HashMap, HashSet};
 use std::fs::{self, File};
 use std::io;
-use std::os::fd::{AsRawFd as _, FromRawFd as _, OwnedFd};
+use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
 use nix::sys::signal::Signal;
-use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
 use crate::runtime::logs::{open_both_ends, open_reader};
+use crate::runtime::processes::{parent, pidfd};
 
 /// Before Linux 5.3 a process cannot wait for another's child, and loggers are left to themselves.
 pub static HAS_PIDFD: LazyLock<bool> = LazyLock::new(|| {
@@ -30,9 +30,7 @@ pub struct Logger {
 
 impl Logger {
     fn open(pid: u32, binary: &Path) -> io::Result<Logger> {
-        // SAFETY: the descriptor is owned, so it stays open for as long as it is registered.
-        let pidfd = unsafe { AsyncFd::register_with_interest(pidfd(pid)?, Interest::READABLE) }?;
-        Ok(Logger { binary: binary.to_owned(), pid, pidfd, _child: None })
+        Ok(Logger { binary: binary.to_owned(), pid, pidfd: pidfd(pid)?, _child: None })
     }
 
     pub fn of_child(child: tokio::process::Child, binary: &Path) -> io::Result<Logger> {
@@ -55,11 +53,6 @@ impl Logger {
     pub fn has_deleted_file(&self) -> bool {
         open_files(self.pid).any(|(_, file)| file.to_str().is_some_and(|name| name.ends_with(".log (deleted)")))
     }
-}
-
-fn pidfd(pid: u32) -> io::Result<OwnedFd> {
-    // SAFETY: the call takes no pointer, and nobody else has the descriptor that it returns.
-    unsafe { Ok(OwnedFd::from_raw_fd(nix::errno::Errno::result(libc::syscall(libc::SYS_pidfd_open, pid, 0))? as i32)) }
 }
 
 /// The descriptors of a process, each with the name of its file. Reading these links touches no file system.
@@ -119,8 +112,7 @@ pub fn open_pipes(paths: [PathBuf; 2]) -> io::Result<[File; 2]> {
 /// The pipes of a container whose logger died before the agent held them. The container chooses what its own descriptors are, so
 /// the pipes are taken from its shim, which holds them too.
 pub fn pipes_of_container(pid: u32) -> io::Result<[File; 2]> {
-    let status = String::from_utf8_lossy(&fs::read(format!("/proc/{pid}/status"))?).into_owned();
-    let shim = status.lines().find_map(|line| line.strip_prefix("PPid:")?.trim().parse().ok()).unwrap_or_default();
+    let shim = parent(pid).ok_or(io::ErrorKind::NotFound)?;
     let [stdout, stderr] = descriptors(pid, [1, 2]).map(|descriptor| {
         let pipe = fs::read_link(descriptor).ok().filter(|name| name.to_string_lossy().starts_with("pipe:"))?;
         open_files(shim).find_map(|(descriptor, file)| (file == pipe).then_some(descriptor))
