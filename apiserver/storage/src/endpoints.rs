@@ -1,12 +1,13 @@
 //! Where the store is: the endpoints that were given and the members that they know, tried in turn from the one that worked last.
 
-use std::{path::PathBuf, sync::Arc, time::Duration};
+use std::path::{Path, PathBuf};
+use std::{sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
 use hyper_util::rt::TokioIo;
 use keelson_formats::host::without_brackets;
-use keelson_process::{FileStream, choice::Choice};
-use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
+use keelson_process::{FileStream, choice::Choice, identity::Bundle};
+use tonic::transport::{Channel, ClientTlsConfig, Endpoint, Identity};
 use tower::service_fn;
 
 use super::Error;
@@ -134,13 +135,33 @@ fn target(url: &str, tls: &StoreTls) -> Result<Endpoint, ConfigurationError> {
     if !url.starts_with("https://") {
         return Ok(endpoint);
     }
-    with_tls(endpoint, client_tls(tls)?.timeout(CONNECT)).map_err(ConfigurationError::Tls)
+    let config = client_tls(tls)?.timeout(CONNECT);
+    let Some(path) = &tls.ca else { return with_tls(endpoint, config).map_err(ConfigurationError::Tls) };
+    let unusable = |error| ConfigurationError::Read(path.clone(), std::io::Error::other(error));
+    with_tls_trusting(endpoint, config, Bundle::of_cluster(&read(path)?).map_err(unusable)?)
+        .map_err(ConfigurationError::Tls)
 }
 
 /// tonic would take the brackets around an IPv6 address for a part of the server's name.
+fn server_name(endpoint: &Endpoint) -> &str {
+    without_brackets(endpoint.uri().host().unwrap_or_default())
+}
+
+/// Adds TLS, with the endpoint's host as the server's name.
 pub fn with_tls(endpoint: Endpoint, tls: ClientTlsConfig) -> Result<Endpoint, tonic::transport::Error> {
-    let name = without_brackets(endpoint.uri().host().unwrap_or_default()).to_owned();
-    endpoint.tls_config(tls.domain_name(name))
+    let tls = tls.domain_name(server_name(&endpoint));
+    endpoint.tls_config(tls)
+}
+
+/// Does the same for a `tls` that names no CA itself. Internal.
+#[doc(hidden)]
+pub fn with_tls_trusting(
+    endpoint: Endpoint,
+    tls: ClientTlsConfig,
+    trusted: Bundle,
+) -> Result<Endpoint, tonic::transport::Error> {
+    let tls = tls.domain_name(server_name(&endpoint));
+    endpoint.tls_config_with_verifier(tls, trusted.server_verifier())
 }
 
 /// An async function is compiled in each crate that awaits it, and these bring HTTP/2 and TLS with them, 600 kB each time. Behind
@@ -163,14 +184,12 @@ fn connect<'a>(url: &str, target: &'a Endpoint) -> Connecting<'a> {
     Box::pin(target.connect_with_connector(connector))
 }
 
+fn read(path: &Path) -> Result<Vec<u8>, ConfigurationError> {
+    keelson_formats::text::read_bytes(path).map_err(|error| ConfigurationError::Read(path.to_owned(), error))
+}
+
 fn client_tls(tls: &StoreTls) -> Result<ClientTlsConfig, ConfigurationError> {
-    let read = |path: &PathBuf| {
-        keelson_formats::text::read_bytes(path).map_err(|error| ConfigurationError::Read(path.clone(), error))
-    };
     let mut config = ClientTlsConfig::new();
-    if let Some(ca) = &tls.ca {
-        config = config.ca_certificate(Certificate::from_pem(read(ca)?));
-    }
     if let (Some(certificate), Some(key)) = (&tls.certificate, &tls.key) {
         config = config.identity(Identity::from_pem(read(certificate)?, read(key)?));
     }

@@ -47,8 +47,8 @@ use encryption::Encryption;
 pub use encryption::undecryptable;
 #[doc(hidden)]
 pub use endpoints::connect_by_tcp;
-pub use endpoints::with_tls;
 pub use endpoints::{ConfigurationError, Connection, Endpoints, StoreTls};
+pub use endpoints::{with_tls, with_tls_trusting};
 pub use error::Error;
 pub use extra_operation::ExtraOperation;
 use leases::Leases;

@@ -11,11 +11,11 @@ use std::time::Duration;
 
 use keelson_formats::host::without_brackets;
 use keelson_process::choice::Choice;
-use keelson_process::identity::{TlsMaterial, incarnation::Component, server_verifier};
+use keelson_process::identity::{Bundle, TlsMaterial, incarnation::Component, server_verifier};
 use keelson_wire::api::api_client::ApiClient;
 use keelson_wire::api::{CallRequest, CallResponse, Verb, WatchRequest, WatchResponse};
 use parking_lot::Mutex;
-use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
+use tonic::transport::{Channel, ClientTlsConfig, Endpoint, Identity};
 use tonic::{Request, Status, Streaming};
 
 use crate::{ClientOptions, Error, trace};
@@ -183,7 +183,8 @@ fn endpoint(name: &str, options: &ClientOptions) -> Result<Endpoint, Error> {
             }
         }
         if let Some(ca) = &options.ca {
-            tls = tls.ca_certificate(Certificate::from_pem(ca));
+            let verifier = Bundle::of_cluster(ca).map_err(|error| configuration(&error))?.server_verifier();
+            return endpoint.tls_config_with_verifier(tls, verifier).map_err(|error| configuration(&error));
         }
         endpoint = endpoint.tls_config(tls).map_err(|error| configuration(&error))?;
     }

@@ -5,9 +5,14 @@
 #![doc(hidden)]
 #![forbid(unsafe_code)]
 
+mod bundle;
 mod material;
+mod pem;
 mod trust;
 pub mod verifier;
+pub mod x509;
 
-pub use material::{ClientAuth, Error, TlsMaterial, chain, client_verifier, key, provider, roots};
+pub use bundle::Bundle;
+pub use material::{ClientAuth, TlsMaterial, client_verifier};
+pub use pem::{Error, chain, key, provider};
 pub use trust::Trust;

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
+use rustls::ClientConfig;
 use rustls::client::danger::ServerCertVerifier;
-use rustls::client::{WebPkiServerVerifier, verify_server_name};
-use rustls::server::ParsedCertificate;
-use rustls::{CertificateError, ClientConfig, RootCertStore};
-use x509_parser::prelude::{ASN1Time, FromDer, X509Certificate};
+use rustls::server::VerifierBuilderError;
 
-use crate::material::{Error, TlsMaterial, chain, key, provider};
+use crate::bundle::Bundle;
+use crate::material::TlsMaterial;
+use crate::pem::{Error, chain, key, provider};
 use crate::verifier;
 
 /// By what a server is known.
@@ -42,33 +42,17 @@ impl Trust {
         }
     }
 
-    /// Trusts chains up to the CAs, and what stands in the bundle itself: a certificate that signed itself is trusted so, also one
-    /// that calls itself a CA, as most tools make them.
     fn bundle(&self) -> Result<Arc<dyn ServerCertVerifier>, Error> {
         let certificates = match self.ca.is_empty() {
             true => MACHINE.iter().find_map(|path| chain(&std::fs::read(path).ok()?).ok()).unwrap_or_default(),
             false => chain(&self.ca)?,
         };
-        let mut roots = RootCertStore::empty();
-        // One that cannot be read does not take the others along.
-        roots.add_parsable_certificates(certificates.iter().cloned());
-        let chains = WebPkiServerVerifier::builder(Arc::new(roots)).build()?;
-        let named = if self.ca.is_empty() { Vec::new() } else { certificates };
-        Ok(verifier::checking(move |server| match server.verify_by(&*chains) {
-            Err(_) if named.iter().any(|named| named == server.leaf) => {
-                verify_server_name(&ParsedCertificate::try_from(server.leaf)?, server.name)?;
-                is_valid_at(server.leaf, server.now.as_secs()).then_some(()).ok_or(CertificateError::Expired.into())
-            }
-            verdict => verdict,
-        }))
+        let bundle = Bundle::new(certificates);
+        if bundle.certificates().is_empty() {
+            return Err(VerifierBuilderError::NoRootAnchors.into());
+        }
+        Ok(bundle.server_verifier())
     }
-}
-
-/// Whether a certificate in DER form is valid at a time, in seconds since the epoch.
-fn is_valid_at(der: &[u8], seconds: u64) -> bool {
-    let time = i64::try_from(seconds).ok().and_then(|seconds| ASN1Time::from_timestamp(seconds).ok());
-    let certificate = X509Certificate::from_der(der).ok();
-    time.zip(certificate).is_some_and(|(time, (_, certificate))| certificate.validity().is_valid_at(time))
 }
 
 #[cfg(test)]

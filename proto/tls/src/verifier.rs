@@ -16,12 +16,6 @@ pub struct Presented<'a> {
     pub now: UnixTime,
 }
 
-impl Presented<'_> {
-    pub fn verify_by(&self, verifier: &dyn ServerCertVerifier) -> Result<(), Error> {
-        verifier.verify_server_cert(self.leaf, self.intermediates, self.name, &[], self.now).map(drop)
-    }
-}
-
 type Check = Box<dyn Fn(&Presented<'_>) -> Result<(), Error> + Send + Sync>;
 
 /// Accepts a server that passes the check, and proves that it has the key of its certificate.

@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use keelson_objects::status::StatusError;
+use keelson_process::identity::Bundle;
 use keelson_wire::node::node_client::NodeClient;
 use serde_json::Value;
-use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
+use tonic::transport::{Channel, ClientTlsConfig, Endpoint, Identity};
 use tonic::{Code, Status};
 
 use crate::cluster::Cluster;
@@ -34,11 +35,10 @@ pub async fn channel(cluster: &Cluster, node: &str) -> Result<Channel, StatusErr
         return Err(StatusError::internal(format!("no preferred addresses found; known addresses of node {node}: []")));
     };
     let identity = files.load().map_err(StatusError::internal)?;
-    let tls = ClientTlsConfig::new()
-        .ca_certificate(Certificate::from_pem(&identity.ca))
-        .identity(Identity::from_pem(&identity.certificate, &identity.key));
+    let trusted = Bundle::of_cluster(&identity.ca).map_err(StatusError::internal)?;
+    let tls = ClientTlsConfig::new().identity(Identity::from_pem(&identity.certificate, &identity.key));
     let endpoint = Endpoint::from_shared(url.clone())
-        .and_then(|endpoint| crate::storage::with_tls(endpoint, tls))
+        .and_then(|endpoint| crate::storage::with_tls_trusting(endpoint, tls, trusted))
         .map_err(StatusError::internal)?
         .connect_timeout(CONNECT_TIMEOUT)
         .http2_keep_alive_interval(KEEP_ALIVE)

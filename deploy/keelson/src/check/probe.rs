@@ -6,9 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use keelson_supervisor::cluster::Layout;
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, ServerName};
-use rustls::{ClientConfig, RootCertStore};
+use keelson_tls::Bundle;
+use rustls::pki_types::ServerName;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -42,12 +41,8 @@ impl Listener<'_> {
                 self.layout.identity(name).load().and_then(|it| it.client_config()).map_err(io::Error::other)?
             }
             None => {
-                let mut roots = RootCertStore::empty();
-                let authorities = CertificateDer::pem_file_iter(self.layout.pki_file("ca", "crt"));
-                roots.add_parsable_certificates(authorities.map_err(io::Error::other)?.flatten());
-                let builder = ClientConfig::builder_with_provider(keelson_tls::provider());
-                let builder = builder.with_safe_default_protocol_versions().map_err(io::Error::other)?;
-                builder.with_root_certificates(roots).with_no_client_auth()
+                let ca = std::fs::read(self.layout.pki_file("ca", "crt"))?;
+                Bundle::of_cluster(&ca).map_err(io::Error::other)?.client_config().with_no_client_auth()
             }
         };
         let name = ServerName::try_from(self.name.to_owned()).map_err(io::Error::other)?;

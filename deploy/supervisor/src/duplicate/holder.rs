@@ -9,7 +9,7 @@ use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Node;
 use keelson_cli::{remote, say};
 use keelson_client::{Client, Kubeconfig};
-use keelson_process::identity::Trust;
+use keelson_process::identity::Bundle;
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsConnector;
@@ -50,7 +50,7 @@ pub async fn at_address_of(layout: &Layout, cluster: &Cluster, node: &Node) -> O
 async fn handshake(layout: &Layout, cluster: &Cluster, address: IpAddr, port: u16) -> Option<IpAddr> {
     let node = cluster.node_names().into_iter().next()?;
     let ca = files::text(&layout.pki_file("ca", "crt")).ok()?.into_bytes();
-    let connector = TlsConnector::from(Arc::new(Trust { ca, anybody: false }.client_config(None).ok()?));
+    let connector = TlsConnector::from(Arc::new(Bundle::of_cluster(&ca).ok()?.client_config().with_no_client_auth()));
     let name = node.clone().try_into().ok()?;
     let connected = async { connector.connect(name, TcpStream::connect((address, port)).await?).await };
     let stream = timeout(TIMEOUT, connected).await.ok()?.ok()?;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use keelson_cli::Result;
-use keelson_process::identity::Trust;
+use keelson_process::identity::{Bundle, Trust};
 use tokio::net::TcpStream;
 
 use super::exchange::{Message, exchange};
@@ -98,7 +98,10 @@ async fn probe(server: Server, network: Network, may_serve: bool, ca: &[u8]) -> 
 /// Without credentials, since those of the backup may have expired.
 async fn responds(address: SocketAddr, ca: &[u8], anybody: bool) -> bool {
     let get = async {
-        let tls = Trust { ca: ca.to_vec(), anybody }.client_config(None).ok()?;
+        let tls = match anybody {
+            true => Trust { ca: Vec::new(), anybody }.client_config(None).ok()?,
+            false => Bundle::of_cluster(ca).ok()?.client_config().with_no_client_auth(),
+        };
         let client = api::https(tls).connect_timeout(CONNECT_TIMEOUT).timeout(TIMEOUT);
         let client = client.resolve("kubernetes", address).build().ok()?;
         client.get(format!("https://kubernetes:{}/readyz", address.port())).send().await.ok()

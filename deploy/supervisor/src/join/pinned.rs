@@ -1,14 +1,12 @@
 //! TLS with a cluster of which only the hash of its CA is known.
 
-use std::sync::Arc;
-
 use keelson_cli::{Error, Result};
 use keelson_process::identity::{ClientAuth, TlsMaterial};
+use keelson_tls::Bundle;
 use keelson_tls::verifier::{self, Presented};
-use rustls::client::WebPkiServerVerifier;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
-use rustls::{CertificateError, ClientConfig, RootCertStore, ServerConfig};
+use rustls::{CertificateError, ClientConfig, ServerConfig};
 use sha2::{Digest, Sha256};
 
 use super::line::AUTHORITY;
@@ -43,14 +41,12 @@ pub fn server(layout: &Layout) -> Result<ServerConfig> {
 
 /// Trusts the one CA of this hash.
 pub fn client(authority: &str) -> ClientConfig {
-    let (provider, authority) = (keelson_tls::provider(), authority.to_owned());
+    keelson_tls::provider();
+    let authority = authority.to_owned();
     let verifier = verifier::checking(move |server| {
         let unknown = || rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer);
         let found = server.intermediates.iter().find(|other| fingerprint(other) == authority).ok_or_else(unknown)?;
-        let mut roots = RootCertStore::empty();
-        roots.add(found.clone().into_owned())?;
-        let chains = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider.clone());
-        Presented { intermediates: &[], ..*server }.verify_by(&*chains.build().map_err(|_| unknown())?)
+        Bundle::new([found.clone().into_owned()]).undated().verify_server(&Presented { intermediates: &[], ..*server })
     });
     ClientConfig::builder().dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth()
 }

@@ -12,10 +12,11 @@ use futures::stream::FuturesUnordered;
 use keelson_cli::{Error, Result, in_time};
 use keelson_formats::host::without_brackets;
 use keelson_process::identity::TlsFiles;
+use keelson_tls::Bundle;
 use keelson_wire::etcdserverpb::cluster_client::ClusterClient;
 use keelson_wire::etcdserverpb::maintenance_client::MaintenanceClient;
 use keelson_wire::etcdserverpb::{Member, MemberListRequest, StatusRequest, StatusResponse};
-use tonic::transport::{Certificate, Channel, ClientTlsConfig, Identity};
+use tonic::transport::{Channel, ClientTlsConfig, Identity};
 
 use crate::cluster::{self, Cluster, Layout, servers, url};
 use crate::files;
@@ -43,8 +44,7 @@ impl Credentials {
     }
 
     fn config(&self) -> ClientTlsConfig {
-        let identity = Identity::from_pem(&self.certificate, &self.key);
-        ClientTlsConfig::new().ca_certificate(Certificate::from_pem(&self.ca)).identity(identity)
+        ClientTlsConfig::new().identity(Identity::from_pem(&self.certificate, &self.key))
     }
 }
 
@@ -103,7 +103,10 @@ impl Access {
             Some(tls) if url.starts_with("https://") => {
                 // tonic would take the brackets of an IPv6 address for a part of the name.
                 let name = without_brackets(endpoint.uri().host().unwrap_or_default()).to_owned();
-                endpoint.tls_config(tls.config().domain_name(name)).map_err(|error| failed(&error))?
+                let verifier = Bundle::of_cluster(&tls.ca).map_err(|error| failed(&error))?.server_verifier();
+                endpoint
+                    .tls_config_with_verifier(tls.config().domain_name(name), verifier)
+                    .map_err(|error| failed(&error))?
             }
             _ => endpoint,
         };

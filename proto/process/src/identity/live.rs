@@ -8,10 +8,10 @@ use std::fmt::{self, Debug, Formatter};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use keelson_tls::{ClientAuth, Error, TlsMaterial, chain, client_verifier, key, provider, roots};
+use keelson_tls::{Bundle, ClientAuth, Error, TlsMaterial, chain, client_verifier, key, provider};
 use parking_lot::Mutex;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{ResolvesClientCert, Resumption, WebPkiServerVerifier};
+use rustls::client::{ResolvesClientCert, Resumption};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
@@ -61,13 +61,13 @@ pub fn server_verifier(own: &TlsMaterial) -> Result<Arc<dyn ServerCertVerifier>,
 
 /// Which servers a client accepts.
 struct Servers {
-    chains: Arc<WebPkiServerVerifier>,
+    chains: Arc<dyn ServerCertVerifier>,
     own: Option<Component>,
 }
 
 impl Servers {
     fn new(ca: &[u8], certificate: &[u8]) -> Result<Arc<Servers>, Error> {
-        let chains = WebPkiServerVerifier::builder(Arc::new(roots(ca)?)).build()?;
+        let chains = Bundle::of_cluster(ca)?.server_verifier();
         Ok(Arc::new(Servers { chains, own: Component::of_pem(certificate) }))
     }
 }

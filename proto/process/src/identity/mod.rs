@@ -13,7 +13,7 @@ pub mod signature;
 
 pub use files::TlsFiles;
 #[doc(hidden)]
-pub use keelson_tls::verifier;
+pub use keelson_tls::{Bundle, verifier, x509};
 #[doc(inline)]
 pub use keelson_tls::{ClientAuth, Error, TlsMaterial, Trust};
 #[doc(hidden)]

@@ -1,10 +1,9 @@
 //! Messages that are signed with the key of a certificate, outside of TLS. Internal to Keelson.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use keelson_tls::{ClientAuth, Error, chain, client_verifier, key, provider};
-use rustls::server::danger::ClientCertVerifier;
+use keelson_tls::x509::Purpose;
+use keelson_tls::{Bundle, Error, chain, key, provider};
 use rustls::sign::{CertifiedKey, Signer as RustlsSigner};
 use rustls_pki_types::{CertificateDer, UnixTime};
 use x509_parser::prelude::{FromDer, X509Certificate};
@@ -51,27 +50,23 @@ pub fn verify(certificate: &[u8], purpose: &str, message: &[u8], signature: &[u8
 }
 
 /// The CAs that a machine trusts.
-pub struct Authorities {
-    certificates: Vec<CertificateDer<'static>>,
-    verifier: Arc<dyn ClientCertVerifier>,
-}
+pub struct Authorities(Bundle);
 
 impl Authorities {
     pub fn new(pem: &[u8]) -> Result<Authorities, Error> {
-        provider();
-        Ok(Authorities { certificates: chain(pem)?, verifier: client_verifier(pem, ClientAuth::Required)? })
+        Bundle::of_cluster(pem).map(Authorities)
     }
 
     /// Whether the key of one of the CAs themselves has made the signature.
     pub fn have_signed(&self, purpose: &str, message: &[u8], signature: &[u8]) -> bool {
-        self.certificates.iter().any(|certificate| verify(certificate, purpose, message, signature))
+        self.0.certificates().iter().any(|certificate| verify(certificate, purpose, message, signature))
     }
 
     /// Whether one of them has issued a certificate in DER form. The result does not depend on this machine's clock.
     pub fn have_issued(&self, certificate: &[u8]) -> bool {
         let Ok((_, parsed)) = X509Certificate::from_der(certificate) else { return false };
         let begins = Duration::from_secs(parsed.validity().not_before.timestamp().try_into().unwrap_or(0));
-        self.verifier.verify_client_cert(&certificate.into(), &[], UnixTime::since_unix_epoch(begins)).is_ok()
+        self.0.verify(Purpose::Client, &certificate.into(), &[], UnixTime::since_unix_epoch(begins)).is_ok()
     }
 }
 

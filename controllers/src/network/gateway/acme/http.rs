@@ -38,10 +38,14 @@ pub struct Http {
 impl Http {
     /// `ca` is PEM, and is trusted beside the machine's own.
     pub fn new(ca: Option<&str>) -> Result<Http, BoxError> {
-        let mut builder = reqwest::Client::builder().https_only(true).timeout(TIMEOUT);
-        if let Some(ca) = ca {
-            builder = builder.tls_certs_merge(reqwest::Certificate::from_pem_bundle(ca.as_bytes())?);
+        let ca = ca.filter(|ca| !ca.trim().is_empty());
+        let named = ca.map(|ca| keelson_tls::chain(ca.as_bytes())).transpose()?.unwrap_or_default();
+        let trusted = keelson_tls::Bundle::new(rustls_native_certs::load_native_certs().certs.into_iter().chain(named));
+        if trusted.certificates().is_empty() {
+            return Err("this machine has no CA certificates: install the package ca-certificates".into());
         }
+        let tls = trusted.client_config().with_no_client_auth();
+        let builder = reqwest::Client::builder().https_only(true).timeout(TIMEOUT).tls_backend_preconfigured(tls);
         let client = builder.user_agent(concat!("keelson/", env!("CARGO_PKG_VERSION"))).build()?;
         Ok(Http { client, retry_after: Arc::default() })
     }

@@ -2,22 +2,22 @@
 //!
 //! That is more than webpki takes. What people make with two lines of `openssl` calls itself a CA, or is of version 1, or has its
 //! name as the common name only. Such a certificate counts if it is trusted itself, or is signed directly by a CA that is.
-//!
-//! webpki takes any certificate for a trust anchor, and does not read an anchor's dates. So it is given only CAs that are valid now.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use keelson_cli::{Error, Result};
+use keelson_tls::Bundle;
+use keelson_tls::x509::{Purpose, check_validity, parse};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::client::verify_server_name;
 use rustls::crypto::{WebPkiSupportedAlgorithms, aws_lc_rs, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
-use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
-use x509_parser::prelude::{GeneralName, X509Certificate, X509Version, parse_x509_certificate};
+use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, SignatureScheme};
+use x509_parser::prelude::{GeneralName, X509Certificate, X509Version};
 
 type Checked<Value> = Result<Value, rustls::Error>;
 
@@ -37,7 +37,9 @@ pub fn client_config(ca_files: &[PathBuf]) -> Result<ClientConfig> {
             .hint("install the package ca-certificates, or give --s3-ca-file"));
     }
     let provider = Arc::new(aws_lc_rs::default_provider());
-    let verifier = Verifier { trusted, algorithms: provider.signature_verification_algorithms };
+    // What `openssl x509 -req -signkey` makes for a storage server is of version 1, and is not meant to sign.
+    let authorities = Bundle::new(trusted.iter().filter(|it| parse(it).is_ok_and(|it| it.is_ca())).cloned());
+    let verifier = Verifier { trusted, authorities, algorithms: provider.signature_verification_algorithms };
     let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
     let builder = builder.map_err(|error| Error::tried("set TLS up", error))?.dangerous();
     Ok(builder.with_custom_certificate_verifier(Arc::new(verifier)).with_no_client_auth())
@@ -46,19 +48,8 @@ pub fn client_config(ca_files: &[PathBuf]) -> Result<ClientConfig> {
 #[derive(Debug)]
 struct Verifier {
     trusted: Vec<CertificateDer<'static>>,
+    authorities: Bundle,
     algorithms: WebPkiSupportedAlgorithms,
-}
-
-fn parse<'a>(certificate: &'a CertificateDer<'_>) -> Checked<X509Certificate<'a>> {
-    Ok(parse_x509_certificate(certificate).map_err(|_| CertificateError::BadEncoding)?.1)
-}
-
-fn check_validity(certificate: &X509Certificate<'_>, now: UnixTime) -> Checked<()> {
-    match i64::try_from(now.as_secs()).unwrap_or(i64::MAX) {
-        now if now < certificate.validity().not_before.timestamp() => Err(CertificateError::NotValidYet.into()),
-        now if now > certificate.validity().not_after.timestamp() => Err(CertificateError::Expired.into()),
-        _ => Ok(()),
-    }
 }
 
 /// As RFC 2818 has it: only if it has no other name for a host.
@@ -76,29 +67,7 @@ fn has_common_name(certificate: &X509Certificate<'_>, name: &ServerName<'_>) -> 
     !others.any(|name| matches!(name, GeneralName::DNSName(_) | GeneralName::IPAddress(_))) && common.is_some_and(is_it)
 }
 
-/// Any other trusted certificate stands for itself alone.
-fn may_sign(certificate: &X509Certificate<'_>, now: UnixTime) -> bool {
-    let is_for_signing = certificate.key_usage().is_ok_and(|usage| usage.is_none_or(|it| it.value.key_cert_sign()));
-    certificate.is_ca() && is_for_signing && check_validity(certificate, now).is_ok()
-}
-
 impl Verifier {
-    /// For a certificate that has no extensions to check, or whose others webpki has checked.
-    fn is_signed_directly(&self, leaf: &X509Certificate<'_>, now: UnixTime) -> bool {
-        let is_issuer = |ca: &X509Certificate<'_>| {
-            // A common name is not checked against name constraints.
-            let is_unconstrained = matches!(ca.name_constraints(), Ok(None));
-            may_sign(ca, now) && is_unconstrained && ca.subject() == leaf.issuer() && self.has_signed(ca, leaf)
-        };
-        self.trusted.iter().filter_map(|ca| parse(ca).ok()).any(|ca| is_issuer(&ca))
-    }
-
-    /// By any algorithm that rustls takes, so by none that is broken.
-    fn has_signed(&self, ca: &X509Certificate<'_>, leaf: &X509Certificate<'_>) -> bool {
-        let (key, signed) = (&ca.public_key().subject_public_key.data, leaf.tbs_certificate.as_ref());
-        self.algorithms.all.iter().any(|it| it.verify_signature(key, signed, &leaf.signature_value.data).is_ok())
-    }
-
     /// For a certificate of version 1, which the functions of rustls do not read.
     fn verify_by_key(
         &self,
@@ -129,24 +98,20 @@ impl ServerCertVerifier for Verifier {
     ) -> Checked<ServerCertVerified> {
         let (leaf, is_trusted) = (parse(certificate)?, self.trusted.contains(certificate));
         check_validity(&leaf, now)?;
+        let is_signed_directly = || self.authorities.has_issued(Purpose::Server, &leaf, now);
         let by_extension = if leaf.version() == X509Version::V1 {
-            if !is_trusted && !self.is_signed_directly(&leaf, now) {
+            if !is_trusted && !is_signed_directly() {
                 return Err(CertificateError::UnknownIssuer.into());
             }
             Err(CertificateError::NotValidForName.into())
         } else {
-            let (parsed, mut roots) = (ParsedCertificate::try_from(certificate)?, RootCertStore::empty());
             if !is_trusted {
-                let authorities = self.trusted.iter().filter(|ca| parse(ca).is_ok_and(|ca| may_sign(&ca, now)));
-                roots.add_parsable_certificates(authorities.cloned());
-                verify_server_cert_signed_by_trust_anchor(&parsed, &roots, intermediates, now, self.algorithms.all)?;
+                self.authorities.verify(Purpose::Server, certificate, intermediates, now)?;
             }
-            verify_server_name(&parsed, name)
+            verify_server_name(&ParsedCertificate::try_from(certificate)?, name)
         };
         match by_extension {
-            Err(error) if !(has_common_name(&leaf, name) && (is_trusted || self.is_signed_directly(&leaf, now))) => {
-                Err(error)
-            }
+            Err(error) if !(has_common_name(&leaf, name) && (is_trusted || is_signed_directly())) => Err(error),
             _ => Ok(ServerCertVerified::assertion()),
         }
     }

@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use keelson_formats::text;
 use keelson_process::dial;
+use keelson_process::identity::Bundle;
 use keelson_process::identity::verifier::{self, Presented};
-use rustls::client::{ResolvesClientCert, verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::client::ResolvesClientCert;
 use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
-use rustls::server::ParsedCertificate;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
-use rustls::{CertificateError, ClientConfig, RootCertStore, SignatureScheme};
+use rustls::{ClientConfig, SignatureScheme};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::host::Host;
@@ -73,7 +73,6 @@ impl ResolvesClientCert for Identities {
 
 /// `configured` are trusted beside the system's CAs.
 fn verify(presented: &Presented<'_>, configured: &[CertificateDer<'static>]) -> Result<(), rustls::Error> {
-    let &Presented { leaf, intermediates, name, now } = presented;
     // Read only now: plain HTTP needs none, and they take no memory between pulls.
     let mut trusted = rustls_native_certs::load_native_certs().certs;
     trusted.extend(configured.iter().cloned());
@@ -81,33 +80,7 @@ fn verify(presented: &Presented<'_>, configured: &[CertificateDer<'static>]) -> 
         let advice = "this machine has no CA certificates: install the package ca-certificates";
         return Err(rustls::Error::General(advice.to_owned()));
     }
-    let parsed = ParsedCertificate::try_from(leaf)?;
-    if trusted.contains(leaf) {
-        // `openssl req -x509` marks its certificate as a CA. Go takes that as a server's own, and webpki does not.
-        check_validity(leaf, now)?;
-    } else {
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(trusted.into_iter().filter(|ca| may_sign(ca, now)));
-        verify_server_cert_signed_by_trust_anchor(&parsed, &roots, intermediates, now, verifier::algorithms().all)?;
-    }
-    verify_server_name(&parsed, name)
-}
-
-/// webpki takes any certificate for a trust anchor, and does not read its dates. One of version 1 cannot say that it is a CA, and
-/// counts as one, as in containerd.
-fn may_sign(certificate: &CertificateDer<'_>, now: UnixTime) -> bool {
-    let parsed = x509_parser::parse_x509_certificate(certificate);
-    parsed.is_ok_and(|(_, it)| it.is_ca() || it.version() == x509_parser::x509::X509Version::V1)
-        && check_validity(certificate, now).is_ok()
-}
-
-fn check_validity(certificate: &CertificateDer<'_>, now: UnixTime) -> Result<(), CertificateError> {
-    let (_, parsed) = x509_parser::parse_x509_certificate(certificate).map_err(|_| CertificateError::BadEncoding)?;
-    match i64::try_from(now.as_secs()).unwrap_or(i64::MAX) {
-        now if now < parsed.validity().not_before.timestamp() => Err(CertificateError::NotValidYet),
-        now if now > parsed.validity().not_after.timestamp() => Err(CertificateError::Expired),
-        _ => Ok(()),
-    }
+    Bundle::new(trusted).verify_server(presented)
 }
 
 /// Such a server responds to plain HTTP with an alert or with 400. Without a port, it is one that listens on 443.
@@ -126,27 +99,4 @@ pub async fn is_spoken_at(address: &str) -> bool {
         Ok(!response.starts_with(b"HTTP/") || response.ends_with(b" 400"))
     };
     matches!(tokio::time::timeout(PROBE_TIMEOUT, probe).await, Ok(Ok(true)))
-}
-
-#[cfg(test)]
-mod tests {
-    use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair, date_time_ymd};
-
-    use super::*;
-
-    #[test]
-    fn only_a_ca_that_is_valid_signs_for_a_registry() -> Result<(), rcgen::Error> {
-        let ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        for (is_ca, ends, is_accepted) in [(ca, 4000, true), (ca, 2001, false), (IsCa::ExplicitNoCa, 4000, false)] {
-            let (mut signer, key) = (CertificateParams::new(["other.test".to_owned()])?, KeyPair::generate()?);
-            (signer.is_ca, signer.not_after) = (is_ca, date_time_ymd(ends, 1, 1));
-            let configured = vec![signer.self_signed(&key)?.der().clone()];
-            let leaf = CertificateParams::new(["registry.test".to_owned()])?;
-            let leaf = leaf.signed_by(&KeyPair::generate()?, &Issuer::new(signer, key))?;
-            let name = "registry.test".try_into().expect("a name");
-            let presented = Presented { leaf: leaf.der(), intermediates: &[], name: &name, now: UnixTime::now() };
-            assert_eq!(verify(&presented, &configured).is_ok(), is_accepted);
-        }
-        Ok(())
-    }
 }
