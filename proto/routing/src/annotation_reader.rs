@@ -1,4 +1,4 @@
-//! Reads single annotations of ingress-nginx, and knows which of them close an Ingress when they are wrong.
+//! Reads single annotations of ingress-nginx, of which a wrong one closes the Ingress unless it is [`harmless`].
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -7,30 +7,9 @@ use std::time::Duration;
 use ipnet::IpNet;
 use keelson_client::ObjectKey;
 
+use crate::harmless;
 use crate::meta::{Problem, comma_separated};
 use crate::unsupported::NGINX;
-
-/// An Ingress is closed while one of these is wrong: requests would reach its backend, or a part of it, that are not meant to.
-const PROTECTIONS: [&str; 18] = [
-    "auth-type",
-    "auth-secret",
-    "auth-secret-type",
-    "auth-url",
-    "auth-method",
-    "auth-snippet",
-    "auth-proxy-set-headers",
-    "auth-response-headers",
-    "auth-tls-secret",
-    "auth-tls-verify-client",
-    "auth-tls-verify-depth",
-    "auth-tls-match-cn",
-    "allowlist-source-range",
-    "whitelist-source-range",
-    "denylist-source-range",
-    "permanent-redirect",
-    "temporal-redirect",
-    "rewrite-target",
-];
 
 const MOST_RANGES: usize = 1000;
 
@@ -50,7 +29,7 @@ impl Reader<'_> {
     pub fn take<T>(&mut self, name: &str, expected: &str, parse: impl FnOnce(&str) -> Option<T>) -> Option<T> {
         let parsed = parse(self.left.remove(name)?);
         if parsed.is_none() {
-            let protects = PROTECTIONS.contains(&name);
+            let protects = harmless::annotation(name, "").is_none();
             self.closed |= protects;
             self.closes_hosts |= protects && name.starts_with("auth-tls-");
             let effect = if protects { "All requests get 503 until that is corrected" } else { "It is ignored" };

@@ -1,6 +1,7 @@
 //! The annotations of ingress-nginx that are understood. Each other one is [reported](crate::unsupported), and none becomes configuration text.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use http::uri::{Authority, PathAndQuery};
 use http::{HeaderName, HeaderValue, StatusCode};
@@ -9,7 +10,7 @@ use crate::annotation_reader::Reader;
 use crate::meta::Problem;
 use crate::middleware::{COMPRESS, Canary, Middleware};
 use crate::rule::{BasicAuth, Cookie, Edit, Protocol, Redirect, Rewrite, Settings, Timeouts};
-use crate::snippets;
+use crate::snippets::{self, Context};
 use crate::unsupported::{self, NGINX};
 
 /// Charts write an empty value for what is not set. For these it is a mistake.
@@ -160,22 +161,27 @@ pub(crate) fn read(
     let temporal = reader.redirect("temporal-redirect", StatusCode::FOUND);
     filters.redirect = temporal.or(reader.redirect("permanent-redirect", StatusCode::MOVED_PERMANENTLY));
     filters.path = reader.take("rewrite-target", "a path with no variables but $1 to $9", template);
+    // The snippets stay among the annotations that are left, and what is not carried out of them is reported with those.
+    let [mut location, server] = [("configuration-snippet", Context::Location), ("server-snippet", Context::Server)]
+        .map(|(name, context)| reader.left.get(name).map(|text| snippets::read(text, context)).unwrap_or_default());
+    filters.response = location.response_edits;
+    if reader.left.get("upstream-vhost").is_some_and(|host| host.contains('$')) {
+        let host = reader.take("upstream-vhost", "no unknown variable", |host| snippets::request_header("host", host));
+        location.snippet.request_headers.extend(host);
+    }
     filters.host = reader.take("upstream-vhost", "a host name", |host| {
-        HeaderValue::try_from(host).ok().filter(|_| is_plain(host) && host.parse::<Authority>().is_ok())
+        HeaderValue::try_from(host).ok().filter(|_| host.parse::<Authority>().is_ok())
     });
     let prefix = reader.take("x-forwarded-prefix", "a path", path_value);
     filters.request.extend(prefix.map(|prefix| Edit::Set(HeaderName::from_static("x-forwarded-prefix"), prefix)));
-    if let Some(edits) = reader.left.get("configuration-snippet").and_then(|text| snippets::response_edits(text)) {
-        filters.response = edits;
-        reader.left.remove("configuration-snippet");
-    }
 
     // Paths that were meant as regular expressions must not be left to other rules because of a mistake here.
     let use_regex = reader.has("use-regex") && reader.flag("use-regex") != Some(false);
     let passthrough = reader.flag("ssl-passthrough") == Some(true);
     let canary = Canary::read(&mut reader);
     let compresses = all.get(COMPRESS).is_some_and(|value| value.trim() == "true");
-    let middleware = Middleware { compresses, ..Middleware::read(&mut reader, namespace) };
+    let [snippet, server_snippet] = [location.snippet, server.snippet].map(|it| (!it.is_empty()).then(|| Arc::new(it)));
+    let middleware = Middleware { compresses, snippet, server_snippet, ..Middleware::read(&mut reader, namespace) };
     if middleware.sign_on.is_some() {
         // The Ingress's own sign-on takes the place of that of ingress-nginx's ConfigMap.
         reader.flag("enable-global-auth");
@@ -186,7 +192,7 @@ pub(crate) fn read(
     reader.one_of("proxy-buffering", &["off"]);
     reader.one_of("proxy-http-version", &["1.1"]);
     reader.one_of("preserve-trailing-slash", &["true"]);
-    let rest = unsupported::check(all.iter(), |name| !reader.left.contains_key(name));
+    let rest = unsupported::check(all.iter(), Some(&reader.left));
     settings.closed = reader.closed || rest.closes;
     let (https_redirect, closes_hosts) =
         (https_redirect.or(rest.needs_https.then_some(true)), reader.closes_hosts || rest.closes_hosts);
@@ -231,6 +237,8 @@ mod tests {
             &[("auth-tls-secret", "other/ca")],
             &[("auth-tls-verify-client", "on")],
             &[("auth-tls-secret", "ca"), ("auth-tls-match-cn", "(")],
+            &[("auth-tls-secret", "ca"), ("auth-tls-match-cn", "CN=ann"), ("auth-tls-verify-client", "off")],
+            &[("upstream-vhost", "$tenant.test")],
             &[("auth-type", "digest"), ("auth-secret", "users")],
             &[("auth-type", "basic")],
             &[("auth-type", "basic"), ("auth-secret", "other/users")],

@@ -30,7 +30,11 @@ pub struct Exceeded(pub Arc<str>);
 impl Budget {
     /// For a thread that serves everybody.
     pub fn brief() -> Budget {
-        Budget { left: BRIEF_STEPS, ..Budget::unlimited() }
+        Budget::of_steps(BRIEF_STEPS)
+    }
+
+    pub(crate) fn of_steps(left: usize) -> Budget {
+        Budget { left, ..Budget::unlimited() }
     }
 
     /// For a thread of the request's own, from now.

@@ -15,6 +15,9 @@ pub mod certificate;
 #[doc(hidden)]
 pub mod forward;
 pub mod gateway;
+mod harmless;
+#[doc(hidden)]
+pub mod header_names;
 mod hosts;
 pub mod htpasswd;
 pub mod ingress;
@@ -29,9 +32,12 @@ pub mod rule;
 mod snippets;
 pub mod sources;
 pub mod table;
+mod template;
 mod transport;
 #[doc(hidden)]
 pub mod unsupported;
+#[doc(hidden)]
+pub mod vouched;
 
 /// An IngressClass or a GatewayClass that names this controller is served, whatever its own name is.
 pub const CONTROLLER: &str = "keelson.dev/gateway";

@@ -151,10 +151,26 @@ impl Matcher {
         path.strip_suffix(b"\n").filter(|_| self.pattern.is_some()).unwrap_or(path)
     }
 
+    /// Returns the text with which all its paths begin.
+    pub(crate) fn beginning(&self) -> Box<str> {
+        match &self.path {
+            PathMatch::Exact(path)
+            | PathMatch::Prefix(path)
+            | PathMatch::Start(path)
+            | PathMatch::StartInAnyCase(path) => path.clone(),
+            PathMatch::Regex(_) => Matcher::resembling(self.pattern.as_deref().unwrap_or_default()).beginning(),
+        }
+    }
+
+    /// Whether it takes paths that nobody would name. None if the budget does not suffice.
+    pub(crate) fn is_catch_all(&self, budget: &mut Budget) -> Option<bool> {
+        self.has_path("/unnamed/path", budget)
+    }
+
     /// None if the budget does not suffice.
-    fn matches(&self, path: &str, request: &Parts, budget: &mut Budget) -> Option<bool> {
+    pub(crate) fn has_path(&self, path: &str, budget: &mut Budget) -> Option<bool> {
         budget.spend(1 + self.length.min(path.len()) / COMPARED)?;
-        let has_path = match &self.path {
+        Some(match &self.path {
             PathMatch::Exact(exact) => path == &**exact,
             PathMatch::Prefix(prefix) => after_segments(path, prefix).is_some(),
             PathMatch::Start(start) => path.starts_with(&**start),
@@ -162,8 +178,12 @@ impl Matcher {
             PathMatch::StartInAnyCase(start) => {
                 path.get(..start.len()).is_some_and(|it| it.eq_ignore_ascii_case(start))
             }
-        };
-        if !has_path || self.method.as_ref().is_some_and(|method| *method != request.method) {
+        })
+    }
+
+    /// None if the budget does not suffice.
+    fn matches(&self, path: &str, request: &Parts, budget: &mut Budget) -> Option<bool> {
+        if !self.has_path(path, budget)? || self.method.as_ref().is_some_and(|method| *method != request.method) {
             return Some(false);
         }
         'headers: for (name, wanted) in &self.headers {

@@ -192,6 +192,16 @@ impl Frontend {
         Ok(None)
     }
 
+    /// Whether the entry may respond to a sign-on's request for `host`, on behalf of a client of `protected_host`. A rule for all paths
+    /// may do so only on a host of its own: any other merely stands in for the missing rule of the sign-on server. Internal.
+    #[doc(hidden)]
+    pub fn may_sign_on(&self, entry: &Entry, host: &str, protected_host: &[u8]) -> bool {
+        let names_host =
+            || self.hosts.get(host).is_some_and(|it| it.entries.iter().any(|own| std::ptr::eq(own, entry)));
+        entry.rule.matcher.is_catch_all(&mut Budget::brief()) == Some(false)
+            || (host.as_bytes() != protected_host && names_host())
+    }
+
     /// Whether a connection for this server name is another namespace's than the entry. Internal.
     #[doc(hidden)]
     pub fn is_foreign(&self, server_name: &str, entry: &Entry) -> bool {

@@ -1,12 +1,15 @@
-//! The annotations of ingress controllers that the gateway does not carry out. One that asks for protection closes its object,
-//! because the backend may rely on it. Controllers add annotations with each release, so those are known by the words in their names.
+//! The annotations of ingress controllers that the gateway does not carry out. Each closes its object, because the backend may rely on
+//! it, unless it is known to be [`harmless`].
 //!
 //! The rules of a closed object stay in the table and fail their requests, which would else fall to a rule without the protection.
 
+use std::collections::BTreeMap;
+
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
+use crate::harmless;
 use crate::meta::{Problem, comma_separated};
-use crate::snippets;
+use crate::snippets::{self, Context};
 
 pub(crate) const NGINX: &str = "nginx.ingress.kubernetes.io/";
 /// The reason of the problem that closes an object.
@@ -15,7 +18,7 @@ pub(crate) const UNSUPPORTED: &str = "UnsupportedProtection";
 const SERVE_ANYWAY: &str = "keelson.dev/serve-unprotected";
 
 /// With their subdomains. `ingress.kubernetes.io` has those of Traefik and of the clouds below it.
-const CONTROLLERS: [&str; 19] = [
+const CONTROLLERS: [&str; 18] = [
     "ingress.kubernetes.io",
     "nginx.org",
     "nginx.com",
@@ -33,70 +36,12 @@ const CONTROLLERS: [&str; 19] = [
     "ingress.pomerium.io",
     "ingress.citrix.com",
     "ingress.appscode.com",
-    "zalando.org",
     "ngrok.com",
 ];
-/// Parts of an annotation's whole key, in lower case and without dashes and underscores.
-const PROTECTIVE: [&str; 39] = [
-    "auth",
-    "allowlist",
-    "whitelist",
-    "denylist",
-    "blacklist",
-    "blocklist",
-    "blockcidrs",
-    "blockuseragents",
-    "blockreferers",
-    "sourcerange",
-    "inboundcidrs",
-    "securitygroups",
-    "jwt",
-    "oidc",
-    "middlewares",
-    "plugin",
-    "policies",
-    "pomerium",
-    "clientca",
-    "tls.options",
-    "modsecurity",
-    "owasp",
-    "waf",
-    "appprotect",
-    "pathdeny",
-    "verifyclient",
-    "sslprofile",
-    "useprivateip",
-    "trafficpolicy",
-    "skipperfilter",
-    "konghq.com/override",
-    "configuration.konghq.com",
-    "haproxy.org/crbackend",
-    // These narrow the requests that a rule takes.
-    "skipperpredicate",
-    "httpallowmethods",
-    "httpblockmethods",
-    "konghq.com/methods",
-    "konghq.com/headers",
-    "kubernetes.io/conditions.",
-];
-/// These only adjust what another annotation asks for, or switch it off.
-const ADJUSTING: [&str; 11] = [
-    "auth-realm",
-    "auth-signin",
-    "auth-response-headers",
-    "auth-proxy-set-headers",
-    "auth-request-redirect",
-    "auth-always-set-cookie",
-    "auth-method",
-    "auth-cache-",
-    "auth-keepalive",
-    "auth-snippet",
-    "modsecurity-transaction-id",
-];
+/// These are read with `auth-url`. Without that, they have no effect in ingress-nginx either.
+const DEPENDENT: [&str; 4] = ["auth-response-headers", "auth-proxy-set-headers", "auth-method", "auth-snippet"];
 /// Parts of the names of those that hold for all paths of a host, whichever Ingress has them.
 const OF_THE_HOST: [&str; 4] = ["server-snippet", "auth-tls-", "client-ca", "tls.options"];
-/// What HAProxy's rules do to keep a request out.
-const HAPROXY_DENIES: [&str; 8] = ["deny", "reject", "auth", "tarpit", "silent-drop", "return", "redirect", "lua."];
 
 /// What follows from all such annotations of an object.
 #[derive(Default)]
@@ -111,48 +56,67 @@ pub(crate) struct Verdict {
     pub problems: Vec<Problem>,
 }
 
-/// `is_understood` says which of ingress-nginx's annotations have been read, by the names after their prefix.
+/// What follows from one annotation.
+enum Effect {
+    None,
+    /// The text says what is ignored, and why.
+    Ignored(String),
+    /// The text names the annotation, or a directive in it.
+    Closes(String),
+}
+
+/// For an Ingress, `unread` has those of ingress-nginx's annotations that are left, by the names after their prefix.
 pub(crate) fn check<'a>(
     all: impl Iterator<Item = (&'a String, &'a String)> + Clone,
-    is_understood: impl Fn(&str) -> bool,
+    unread: Option<&BTreeMap<&str, &str>>,
 ) -> Verdict {
     let serves_anyway =
         all.clone().any(|(key, value)| key == SERVE_ANYWAY && value.trim().eq_ignore_ascii_case("true"));
     let (mut verdict, mut ignored) = (Verdict::default(), Vec::new());
-    for (key, value) in all.filter(|(key, _)| !key.strip_prefix(NGINX).is_some_and(&is_understood)) {
+    let is_read = |name: &str| unread.is_some_and(|unread| !unread.contains_key(name));
+    for (key, value) in all.filter(|(key, _)| !key.strip_prefix(NGINX).is_some_and(is_read)) {
         // The first releases of Traefik and Kong have keys without a slash.
         let ((domain, name), value) = (key.split_once('/').unwrap_or((key, key)), value.trim());
         // Traefik reads names in any case.
         let name = &name.to_ascii_lowercase();
-        let is_below =
-            |known: &&str| domain.strip_suffix(known).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'));
         if needs_https(domain, name, value) {
             verdict.needs_https = true;
-        } else if !CONTROLLERS.iter().any(is_below) && !domain.starts_with("traefik.") {
-            // Somebody's own note.
-        } else if protects(key, name, value) && !serves_anyway {
-            verdict.closes = true;
-            verdict.has_foreign_paths |= !key.starts_with(NGINX);
-            verdict.closes_hosts |= OF_THE_HOST.iter().any(|part| name.contains(part));
-            let message = format!(
-                "The annotation {key} may keep clients out, and is not supported. All requests get an error until you remove it, or set \
-                 {SERVE_ANYWAY}=true"
-            );
-            verdict.problems.push(Problem::new(UNSUPPORTED, message));
-        } else {
-            ignored.push(Problem::new(
-                "UnsupportedAnnotation",
-                format!("The annotation {key} is not supported. It is ignored"),
-            ));
+            continue;
+        }
+        let context = match key.strip_prefix(NGINX).filter(|_| unread.is_some()) {
+            Some("configuration-snippet") => Context::Location,
+            Some("server-snippet") => Context::Server,
+            _ => Context::Other,
+        };
+        match if is_of_controller(domain) { effect(key, name, value, context) } else { Effect::None } {
+            Effect::None => {}
+            Effect::Ignored(message) => ignored.push(message),
+            Effect::Closes(what) if serves_anyway => ignored.push(format!("{what} is not supported. It is ignored")),
+            Effect::Closes(what) => {
+                verdict.closes = true;
+                verdict.has_foreign_paths |= !key.starts_with(NGINX);
+                verdict.closes_hosts |= OF_THE_HOST.iter().any(|part| name.contains(part));
+                let message = format!(
+                    "{what} may keep clients out or tell the backend who they are, and is not supported. All requests get an error until \
+                     you remove it, or set {SERVE_ANYWAY}=true"
+                );
+                verdict.problems.push(Problem::new(UNSUPPORTED, message));
+            }
         }
     }
-    verdict.problems.extend(ignored);
+    verdict.problems.extend(ignored.into_iter().map(|message| Problem::new("UnsupportedAnnotation", message)));
     verdict
+}
+
+fn is_of_controller(domain: &str) -> bool {
+    let is_below = |known: &&str| domain.strip_suffix(known).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'));
+    // The subdomains of Skipper's domain belong to operators, such as Kopf.
+    CONTROLLERS.iter().any(is_below) || domain.starts_with("traefik.") || domain == "zalando.org"
 }
 
 /// The first protection that is asked for, on an object of which no annotation is understood.
 pub(crate) fn protection<'a>(all: impl Iterator<Item = (&'a String, &'a String)> + Clone) -> Option<Problem> {
-    let verdict = check(all, |_| false);
+    let verdict = check(all, None);
     verdict.problems.into_iter().next().filter(|_| verdict.closes)
 }
 
@@ -173,30 +137,47 @@ fn needs_https(domain: &str, name: &str, value: &str) -> bool {
         ("konghq.com", "protocols") => all_are(&["https", "grpcs", "wss"]),
         ("ingress.kubernetes.io", "force-ssl-redirect")
         | ("nginx.org", "redirect-to-https")
+        | ("k8s.apisix.apache.org", "http-to-https")
         | ("traefik.ingress.kubernetes.io", "router.tls") => value.eq_ignore_ascii_case("true"),
         _ => false,
     }
 }
 
-fn protects(key: &str, name: &str, value: &str) -> bool {
-    if ["", "false", "off", "none"].iter().any(|off| off.eq_ignore_ascii_case(value))
-        || ADJUSTING.iter().any(|start| name.starts_with(start))
-    {
-        return false;
+fn effect(key: &str, name: &str, value: &str, context: Context) -> Effect {
+    if key.contains("nginx") && name.contains("snippet") && !DEPENDENT.contains(&name) {
+        let reading = snippets::read(value, context);
+        return match (reading.closing, reading.ignored) {
+            (Some(directive), _) => Effect::Closes(format!("In the annotation {key}, {directive}")),
+            (_, Some(directive)) => {
+                Effect::Ignored(format!("In the annotation {key}, {directive} is not supported. It is ignored"))
+            }
+            _ => Effect::None,
+        };
     }
-    let squeezed = key.to_ascii_lowercase().replace(['-', '_'], "");
+    match why_harmless(key, name, value) {
+        Some(reason) => Effect::Ignored(format!("The annotation {key} is not supported. {reason}. It is ignored")),
+        None => Effect::Closes(format!("The annotation {key}")),
+    }
+}
+
+fn why_harmless(key: &str, name: &str, value: &str) -> Option<&'static str> {
+    // To switch off a permission is to ask for a protection.
+    let is_permission =
+        ["allow", "public", "external", "insecure", "traefik.enable"].iter().any(|word| name.contains(word));
+    let is_off = !is_permission && ["false", "off", "none"].iter().any(|off| off.eq_ignore_ascii_case(value));
+    let mut directives =
+        value.lines().filter_map(|line| line.split_whitespace().next()).filter(|word| !word.starts_with('#'));
     match name {
-        _ if PROTECTIVE.iter().any(|part| squeezed.contains(part)) => true,
+        _ if value.is_empty() || is_off => Some("It asks for nothing"),
+        _ if DEPENDENT.contains(&name) => Some("It has no effect without auth-url"),
         // An entry point of its own is how Traefik keeps an application to the internal network.
-        "router.entrypoints" | "frontend-entry-points" => {
-            !comma_separated(value).any(|one| ["web", "websecure", "http", "https"].contains(&one))
+        "router.entrypoints" | "frontend-entry-points" => comma_separated(value)
+            .any(|one| ["web", "websecure", "http", "https"].contains(&one))
+            .then_some("It names a public entry point"),
+        _ if key.contains("haproxy") && (name.contains("snippet") || name.starts_with("config-")) => {
+            directives.all(harmless::is_haproxy_directive).then_some("It only tunes the connections to the backend")
         }
-        "scheme" => value == "internal",
-        _ if key.contains("nginx") => name.contains("snippet") && snippets::may_deny(value),
-        _ if name.contains("snippet") || name.starts_with("config-") || name.ends_with("-acl") => {
-            HAPROXY_DENIES.iter().any(|word| value.contains(word))
-        }
-        _ => false,
+        _ => harmless::annotation(name, value),
     }
 }
 
@@ -204,13 +185,13 @@ fn protects(key: &str, name: &str, value: &str) -> bool {
 mod tests {
     use super::*;
 
-    fn annotations(pairs: &[&str]) -> std::collections::BTreeMap<String, String> {
+    fn annotations(pairs: &[&str]) -> BTreeMap<String, String> {
         let pairs = pairs.iter().filter_map(|pair| pair.split_once('='));
         pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
     }
 
     fn of(pairs: &[&str]) -> Verdict {
-        check(annotations(pairs).iter(), |_| false)
+        check(annotations(pairs).iter(), None)
     }
 
     #[test]
@@ -249,6 +230,17 @@ mod tests {
             "haproxy.router.openshift.io/ip_whitelist=192.0.2.1",
             "konghq.com/plugins=key",
             "konghq.com/methods=GET",
+            "konghq.com/path=/public",
+            "konghq.com/headers.x-timeout=1",
+            "haproxy.org/request-set-header=X-Role guest",
+            "haproxy.org/backend-config-snippet=balance source\nhttp-request del-header X-User",
+            "nginx.org/proxy-set-headers=X-Role: guest",
+            "nginx.org/location-snippets=proxy_set_header X-User $remote_user;",
+            "ingress.kubernetes.io/custom-request-headers=X-Role:guest",
+            "ingress.kubernetes.io/rewrite-target=/public",
+            "ingress.pomerium.io/allow_public_unauthenticated_access=false",
+            "haproxy-ingress.github.io/limit-whitelist-of-next-year=192.0.2.1",
+            "nginx.ingress.kubernetes.io/proxy-ssl-verify=on",
             "konghq.com/headers.x-key=secret",
             "plugins.konghq.com=key",
             "k8s.apisix.apache.org/plugin-config-name=key",
@@ -281,7 +273,11 @@ mod tests {
             let verdict = of(&[pair]);
             assert_eq!((verdict.closes, reasons(&verdict)), (false, vec!["UnsupportedAnnotation"]), "{pair}");
         }
-        assert!(of(&["example.com/author=ada", "notnginx.org/auth=x", "auth=x"]).problems.is_empty());
+        assert!(
+            of(&["example.com/author=ada", "notnginx.org/auth=x", "auth=x", "kopf.zalando.org/state=x"])
+                .problems
+                .is_empty()
+        );
         for name in ["router.entrypoints=websecure", "router.tls=true"] {
             assert!(of(&[&format!("traefik.ingress.kubernetes.io/{name}")]).needs_https, "{name}");
         }

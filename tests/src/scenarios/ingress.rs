@@ -41,7 +41,7 @@ fn ingress(world: &mut World) -> Result<()> {
     kubectl.run("expose deployment web --port=80")?;
     kubectl.run(&format!("create ingress web --rule={HOST}/*=web:80"))?;
     kubectl.run(
-        "annotate ingress web nginx.ingress.kubernetes.io/proxy-connect-timeout=1 nginx.ingress.kubernetes.io/lua=x",
+        "annotate ingress web nginx.ingress.kubernetes.io/proxy-connect-timeout=1 nginx.ingress.kubernetes.io/load-balance=ewma",
     )?;
     on_all("the page is served", "hello from version 1\n200", HOST)?;
     on_all("another host is not", "404", &format!("--header Host:other.test {HOST}"))?;
@@ -49,7 +49,7 @@ fn ingress(world: &mut World) -> Result<()> {
     on_all("a response to HEAD has no body", "exit=0", &head)?;
     let addresses = || kubectl.run("get ingress web --output=jsonpath={.status.loadBalancer.ingress[*].ip}");
     until("the Ingress has the nodes' addresses", &nodes.join(" "), addresses)?;
-    until("the unknown annotation is reported", "UnsupportedAnnotation", || kubectl.run("get events"))?;
+    until("the ignored annotation is reported", "UnsupportedAnnotation", || kubectl.run("get events"))?;
     kubectl.run("annotate ingress web traefik.ingress.kubernetes.io/router.middlewares=login")?;
     on_all("a protection that cannot be given closes it", "503", HOST)?;
     let errors = || kubectl.run("get ingress web --output=jsonpath={..error}");

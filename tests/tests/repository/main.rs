@@ -1,5 +1,6 @@
 //! Checks of the repository itself: its layout, its public API, its words, its test sandbox, and that its documentation is current.
 
+mod anchors;
 mod commands;
 mod layout;
 mod links;
@@ -24,4 +25,10 @@ fn tracked_files() -> Vec<String> {
     assert!(output.status.success(), "these tests need a git checkout: {}", String::from_utf8_lossy(&output.stderr));
     let names = String::from_utf8(output.stdout).expect("file names are UTF-8");
     names.split_terminator('\0').filter(|name| top().join(name).exists()).map(str::to_owned).collect()
+}
+
+/// Whether a file is a source of the binaries that users run.
+fn is_shipped(file: &str) -> bool {
+    let is_of_tests = file.split('/').any(|part| matches!(part, "tests" | "tests.rs" | "simulation" | "twins.rs"));
+    file.ends_with(".rs") && file.contains("/src/") && !is_of_tests
 }

@@ -1,6 +1,6 @@
 //! Shipped code writes files through `proto/files`, and says there whether they must outlive a power cut.
 
-use crate::{top, tracked_files};
+use crate::{is_shipped, top, tracked_files};
 
 /// What creates, replaces or syncs a file in another way.
 const OTHER_WAYS: [&str; 15] = [
@@ -49,11 +49,6 @@ const EXCEPTIONS: &[(&str, &[&str], &str)] = &[
     ("raftstore/src/journal/files.rs", &[".write(true)", ".sync_data("], "frames with checksums are appended"),
 ];
 
-fn is_shipped(file: &str) -> bool {
-    let is_of_tests = file.split('/').any(|part| matches!(part, "tests" | "tests.rs" | "simulation" | "twins.rs"));
-    file.ends_with(".rs") && file.contains("/src/") && !is_of_tests && !file.starts_with("proto/files/")
-}
-
 /// The other ways that a source file uses above its tests, with their line numbers.
 fn other_ways(source: &str) -> Vec<(usize, &'static str)> {
     let code = source.split("#[cfg(test)]\nmod tests {").next().unwrap_or(source);
@@ -74,7 +69,7 @@ fn other_ways(source: &str) -> Vec<(usize, &'static str)> {
 #[test]
 fn files_are_written_one_way() {
     let mut problems = Vec::new();
-    for file in tracked_files().iter().filter(|file| is_shipped(file)) {
+    for file in tracked_files().iter().filter(|file| is_shipped(file) && !file.starts_with("proto/files/")) {
         let allowed = EXCEPTIONS.iter().find(|(path, ..)| path == file).map_or(&[][..], |(_, ways, _)| ways);
         let found = other_ways(&std::fs::read_to_string(top().join(file)).expect("a source file"));
         for way in allowed.iter().filter(|way| !found.iter().any(|(_, used)| used == *way)) {

@@ -61,6 +61,11 @@ fn advice(reason: &str) -> (&'static str, &'static str, &'static str) {
             "it is closed, because an annotation asks for a protection that the gateway cannot give",
             "protect it another way and remove the annotation, or annotate it with keelson.dev/serve-unprotected=true",
         ),
+        "SignOnNotServed" => (
+            "Closed",
+            "it is closed, because no rule of its host is meant for the path of its auth-url",
+            "check the events of the sign-on server's Ingress, or name that server's Service in auth-url",
+        ),
         "CanaryNotServed" => (
             "NotServed",
             "it is a canary of no other Ingress",

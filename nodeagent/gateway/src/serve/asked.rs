@@ -1,13 +1,11 @@
 //! What a request asks for, once it is known to be well formed, and the URLs that are made of that.
 
-use http::request::Parts;
-use http::{HeaderValue, Response, StatusCode, Uri};
-use keelson_routing::middleware::Variables;
+use http::{HeaderValue, Response, Uri};
 use keelson_routing::path::Path;
 use keelson_routing::rule::{Redirect, Rule};
 
 use super::download::Content;
-use super::failure::{BAD_PATH, Failure};
+use super::failure::{BAD_PATH, Failure, LONG_REDIRECT};
 use super::headers::Client;
 use super::peer::Peer;
 use super::replies::redirect;
@@ -25,12 +23,6 @@ pub struct Asked<'a> {
 }
 
 impl Asked<'_> {
-    pub fn variables<'a>(&'a self, request: &'a Parts) -> Variables<'a> {
-        let Client { address: client, https, .. } = self.client;
-        let authority = self.authority.to_str().unwrap_or(self.host);
-        Variables { https, host: self.host, authority, path: &self.path.sent, client, request }
-    }
-
     /// As in nginx, a new path that ends in `?` drops the query.
     pub fn with_query(&self, path: &str) -> String {
         match (path.strip_suffix('?'), self.uri.query()) {
@@ -54,7 +46,7 @@ impl Asked<'_> {
             Redirect::To { code, url } => {
                 let target = self.with_query(&self.path.sent);
                 if url.len() + url.matches("$request_uri").count() * target.len() > LONGEST_LOCATION {
-                    return Err(Failure(StatusCode::URI_TOO_LONG, "the redirect would be too long"));
+                    return Err(LONG_REDIRECT);
                 }
                 redirect(*code, url.replace("$request_uri", &target))
             }

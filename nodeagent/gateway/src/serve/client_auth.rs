@@ -6,28 +6,21 @@
 
 use std::sync::Arc;
 
-use http::{HeaderMap, HeaderName, Response, StatusCode};
-use keelson_routing::middleware::{ClientAuth, Verification};
+use http::{Response, StatusCode};
+use keelson_routing::middleware::{ClientAuth, Rejection, Verification};
 
 use super::client_certificate::{Checked, Presented, examine};
 use super::download::Content;
 use super::failure::{Failure, MISCONFIGURED, MISDIRECTED};
-use super::headers;
+use super::identity::Identity;
 use super::peer::Peer;
 use super::replies::redirect;
 
-static HEADERS: [HeaderName; 4] = [
-    HeaderName::from_static("ssl-client-verify"),
-    HeaderName::from_static("ssl-client-subject-dn"),
-    HeaderName::from_static("ssl-client-issuer-dn"),
-    HeaderName::from_static("ssl-client-cert"),
-];
-
-/// None if the request may pass. It then tells the backend who the client is.
+/// None if the request may pass. `identity` then has the client's certificate.
 pub async fn check(
     auth: &Arc<ClientAuth>,
     peer: &Peer,
-    request: &mut HeaderMap,
+    identity: &mut Identity,
 ) -> Result<Option<Response<Content>>, Failure> {
     let authority = peer.server.secrets.load().authorities.get(&auth.secret).cloned().ok_or(MISCONFIGURED)?;
     let unencrypted = Presented::new(None);
@@ -49,12 +42,10 @@ pub async fn check(
             presented.checked.lock().insert(checked).clone()
         }
     };
-    let why = match (auth.verification, presented.chain.is_empty()) {
-        (Verification::Required, true) => Some("this host requires a client certificate"),
-        (Verification::Required | Verification::Optional, false) if !checked.is_trusted => {
-            Some("the client certificate has expired, is revoked, or is not of this host's CA")
-        }
-        _ => None,
+    let why = match (checked.outcome, auth.verification) {
+        (None, Verification::Required) => Some("this host requires a client certificate"),
+        (None | Some(Ok(())), _) | (Some(Err(Rejection::UnknownIssuer)), Verification::LeftToBackend) => None,
+        (Some(Err(rejection)), _) => Some(explain(rejection)),
     };
     match (why, &auth.error_page) {
         (Some(_), Some(page)) => return redirect(StatusCode::FOUND, page.clone()).map(Some),
@@ -64,7 +55,16 @@ pub async fn check(
         }
         _ => {}
     }
-    headers::remove_alike(request, HEADERS.iter());
-    request.extend(HEADERS.iter().cloned().zip(checked.values.iter().cloned()));
+    identity.certificate = Some(checked);
     Ok(None)
+}
+
+fn explain(rejection: Rejection) -> &'static str {
+    match rejection {
+        Rejection::UnknownIssuer => "the client certificate is not of this host's CA, or its chain is too long",
+        Rejection::Invalid => "the certificate is not for clients, or its chain has a signer that is no valid CA",
+        Rejection::Expired => "the client certificate has expired, or is not valid yet",
+        Rejection::Revoked => "the client certificate is revoked",
+        Rejection::NoCurrentList => "ca.crl has expired, or has no list of the client certificate's issuer",
+    }
 }

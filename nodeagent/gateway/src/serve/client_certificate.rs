@@ -5,8 +5,8 @@ use std::sync::{Arc, LazyLock};
 
 use base64::Engine as _;
 use http::HeaderValue;
-use keelson_process::identity::verifier;
-use keelson_routing::middleware::{Authority, ClientAuth};
+use keelson_process::identity::{verifier, x509::parse};
+use keelson_routing::middleware::{Authority, ClientAuth, Rejection};
 use parking_lot::Mutex;
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::crypto::WebPkiSupportedAlgorithms;
@@ -14,7 +14,7 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 use x509_parser::objects::{oid_registry, oid2abbrev};
-use x509_parser::prelude::{FromDer, X509Certificate, X509Name};
+use x509_parser::prelude::X509Name;
 
 /// The CAs' names are hints, and a handshake has no room for many.
 const HINT_BYTES: usize = 16 << 10;
@@ -27,7 +27,8 @@ pub struct Presented {
 
 pub struct Checked {
     pub by: (Arc<ClientAuth>, Arc<Authority>),
-    pub is_trusted: bool,
+    /// It is None if the client has presented no certificate.
+    pub outcome: Option<Result<(), Rejection>>,
     pub is_admitted: bool,
     /// For the backend: the outcome, the subject, the issuer and the certificate, as far as there are any.
     pub values: Vec<HeaderValue>,
@@ -40,17 +41,17 @@ impl Presented {
 }
 
 pub fn examine(chain: &[CertificateDer<'_>], auth: Arc<ClientAuth>, authority: Arc<Authority>) -> Checked {
-    let (mut values, mut is_trusted) = (vec!["NONE".to_owned()], false);
-    if let Some((der, (_, own))) = chain.first().and_then(|der| Some((der, X509Certificate::from_der(der).ok()?))) {
-        let outcome = authority.verify(chain, auth.depth);
-        is_trusted = outcome.is_ok();
-        values = vec![outcome.map_or_else(|why| format!("FAILED:{why}"), |()| "SUCCESS".to_owned())];
-        values.extend([own.subject(), own.issuer()].map(rfc_2253));
-        values.extend(auth.passes_certificate.then(|| escaped_pem(der)));
+    let outcome = (!chain.is_empty()).then(|| authority.verify(chain, auth.depth));
+    // These are nginx's words. No other rejection than that of an unknown issuer reaches a backend.
+    let verified = outcome
+        .map_or("NONE", |it| if it.is_ok() { "SUCCESS" } else { "FAILED:unable to verify the first certificate" });
+    let mut values = vec![verified.to_owned()];
+    if let Some((der, own)) = chain.first().and_then(|der| Some((der, parse(der).ok()?))) {
+        values.extend([rfc_2253(own.subject()), rfc_2253(own.issuer()), escaped_pem(der)]);
     }
     let is_admitted = auth.admits(values.get(1).map_or("", String::as_str));
     let values = values.into_iter().map_while(|value| value.try_into().ok()).collect();
-    Checked { by: (auth, authority), is_trusted, is_admitted, values }
+    Checked { by: (auth, authority), outcome, is_admitted, values }
 }
 
 /// As OpenSSL prints it. The escapes keep a name's text from passing for another attribute.
@@ -90,16 +91,13 @@ pub struct Asking(Vec<DistinguishedName>);
 
 impl Asking {
     pub fn new(authority: &Authority) -> Asking {
-        let fits = authority.names().iter().map(|name| name.as_ref().len()).sum::<usize>() <= HINT_BYTES;
-        Asking(if fits { authority.names().to_vec() } else { Vec::new() })
+        let names = authority.bundle().subjects();
+        let fits = names.iter().map(|name| name.as_ref().len()).sum::<usize>() <= HINT_BYTES;
+        Asking(if fits { names.to_vec() } else { Vec::new() })
     }
 }
 
 /// rustls would parse the certificate itself, which it cannot for version 1.
-fn parse<'a>(der: &'a CertificateDer<'_>) -> Result<X509Certificate<'a>, Error> {
-    X509Certificate::from_der(der).map(|(_, parsed)| parsed).map_err(|_| CertificateError::BadEncoding.into())
-}
-
 impl ClientCertVerifier for Asking {
     fn client_auth_mandatory(&self) -> bool {
         false

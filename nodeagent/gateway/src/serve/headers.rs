@@ -7,6 +7,8 @@ use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use http::request::Parts;
 use http::{StatusCode, Version};
 use keelson_formats::host::without_brackets;
+use keelson_routing::header_names::{canonical, is_set_by_gateway};
+use keelson_routing::middleware::{Template, Variables};
 use keelson_routing::rule::{Cookie, Settings};
 
 use super::failure::Failure;
@@ -22,6 +24,10 @@ pub const REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
 /// How often gateways have sent a request to a host that a tenant has named, which may be a gateway again.
 pub const HOPS: HeaderName = HeaderName::from_static("x-keelson-hops");
 const MOST_HOPS: u16 = 4;
+/// Marks the request of a sign-on, and names the protected host. It only narrows the choice of rules, so a client gains nothing by it.
+pub const SIGN_ON_FOR: HeaderName = HeaderName::from_static("x-keelson-sign-on-for");
+/// The limit for all values that one snippet makes of a request.
+const MOST_EXPANDED_BYTES: usize = 256 << 10;
 /// Endpoints in one affinity cookie.
 pub const REMEMBERED: usize = 16;
 /// A name, a dot, and a port.
@@ -142,21 +148,34 @@ pub fn remove_hop_by_hop(headers: &mut HeaderMap) {
     });
 }
 
-fn remove_where(headers: &mut HeaderMap, is_unwanted: impl Fn(&str) -> bool) {
-    while let Some(name) = headers.keys().find(|name| is_unwanted(name.as_str())).cloned() {
-        headers.remove(name);
+pub fn remove_where(headers: &mut HeaderMap, is_unwanted: impl Fn(&str) -> bool) {
+    let found = Vec::from_iter(headers.keys().filter(|name| is_unwanted(name.as_str())).cloned());
+    found.into_iter().for_each(|name| drop(headers.remove(name)));
+}
+
+/// Removes the headers that a backend could read as one of these.
+pub fn remove_alike<'a>(headers: &mut HeaderMap, names: impl Iterator<Item = &'a HeaderName>) {
+    let names = Vec::from_iter(names.map(|name| canonical(name.as_str())));
+    if !names.is_empty() {
+        remove_where(headers, |name| names.contains(&canonical(name)));
     }
 }
 
-/// Also those that have `_` for `-`, or the reverse. Many backends read them alike.
-pub fn remove_alike<'a>(headers: &mut HeaderMap, names: impl Iterator<Item = &'a HeaderName> + Clone) {
-    let dashed = |byte: u8| if byte == b'_' { b'-' } else { byte };
-    let is_alike =
-        |one: &str, other: &str| one.len() == other.len() && one.bytes().map(dashed).eq(other.bytes().map(dashed));
-    let found = Vec::from_iter(
-        headers.keys().filter(|own| names.clone().any(|it| is_alike(it.as_str(), own.as_str()))).cloned(),
-    );
-    found.into_iter().for_each(|name| drop(headers.remove(name)));
+/// Returns the values that a snippet's headers have for one request.
+pub fn expand<'a>(
+    templates: &'a [(HeaderName, Template)],
+    variables: &Variables<'_>,
+) -> Result<Vec<(&'a HeaderName, HeaderValue)>, Failure> {
+    let (mut all, mut size) = (Vec::new(), 0);
+    for (name, template) in templates {
+        let value = template.expand(variables).and_then(|text| HeaderValue::try_from(text).ok());
+        let value = value.filter(|value| size + value.len() <= MOST_EXPANDED_BYTES);
+        let value = value
+            .ok_or(Failure(StatusCode::URI_TOO_LONG, "the request is too long for the headers that are made of it"))?;
+        size += value.len();
+        all.push((name, value));
+    }
+    Ok(all)
 }
 
 /// The next value of [`HOPS`].
@@ -172,15 +191,16 @@ pub fn remembered<'a>(headers: &'a HeaderMap, affinity: Option<&Cookie>) -> impl
     affinity.and_then(|it| cookie(headers, &it.name)).into_iter().flat_map(|ids| ids.split('|')).take(REMEMBERED)
 }
 
-/// Whether a backend would take it for the word of a proxy. Many read `_` as `-`.
-fn speaks_for_proxy(name: &str) -> bool {
-    let Some(rest) = name.strip_prefix("x-").or(name.strip_prefix("x_")) else { return name == "forwarded" };
-    let rest = if rest.contains('_') { Cow::from(rest.replace('_', "-")) } else { rest.into() };
-    matches!(&*rest, "real-ip" | "scheme")
-        || matches!(
-            rest.strip_prefix("forwarded-"),
-            Some("for" | "proto" | "host" | "port" | "prefix" | "scheme" | "ssl")
-        )
+/// Whether a backend would take a header for the word of a proxy, which the peer may not give.
+fn is_forged(name: &str, client: Client) -> bool {
+    let canonical = canonical(name);
+    match canonical.strip_prefix("x-forwarded-") {
+        // A trusted proxy replaces the usual spelling of these, and passes a client's other spellings on.
+        Some("for" | "host" | "port" | "prefix" | "ssl") => !client.is_behind_proxy || canonical != name,
+        Some("scheme") => true,
+        _ if name == "forwarded" => !client.is_behind_proxy,
+        _ => (is_set_by_gateway(&canonical) && name != "host") || canonical.starts_with("x-original-forwarded-"),
+    }
 }
 
 /// Makes a client's headers those of the request to a backend.
@@ -188,9 +208,7 @@ pub fn forward(headers: &mut HeaderMap, peer: &Peer, client: Client, authority: 
     let wants_trailers = items(headers, header::TE, ',').any(|item| item.eq_ignore_ascii_case("trailers"));
     remove_hop_by_hop(headers);
     // `Proxy` becomes HTTP_PROXY in CGI programs. The gateway itself responds to `Expect`.
-    remove_where(headers, |name| {
-        matches!(name, "proxy" | "expect") || (!client.is_behind_proxy && speaks_for_proxy(name))
-    });
+    remove_where(headers, |name| matches!(name, "proxy" | "expect") || SIGN_ON_FOR == name || is_forged(name, client));
     if wants_trailers {
         headers.insert(header::TE, HeaderValue::from_static("trailers"));
     }

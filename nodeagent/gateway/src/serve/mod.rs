@@ -1,5 +1,6 @@
 //! The data plane. A request is served to its end with the rule and the endpoint that it began with, so no change drops it.
 
+mod access;
 mod asked;
 pub mod backend;
 mod buffer;
@@ -13,6 +14,7 @@ mod errors;
 mod failure;
 mod forward;
 mod headers;
+mod identity;
 mod limiter;
 mod lingering;
 pub mod listener;

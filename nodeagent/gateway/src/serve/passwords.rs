@@ -31,13 +31,18 @@ impl Users {
         Users { hashes: htpasswd::read(file).0, admitted: Mutex::default(), turn: Semaphore::new(1) }
     }
 
-    /// None if too many checks of the namespace wait.
-    pub async fn admit(&self, authorization: Option<HeaderValue>, turns: &Turns, namespace: &Arc<str>) -> Option<bool> {
-        let Some((user, password)) = authorization.as_ref().and_then(credentials) else { return Some(false) };
-        let Some(hash) = self.hashes.get(&user).cloned() else { return Some(false) };
+    /// Returns the user, if the password is right. The outer None says that too many checks of the namespace wait.
+    pub async fn admit(
+        &self,
+        authorization: Option<&HeaderValue>,
+        turns: &Turns,
+        namespace: &Arc<str>,
+    ) -> Option<Option<String>> {
+        let Some((user, password)) = authorization.and_then(credentials) else { return Some(None) };
+        let Some(hash) = self.hashes.get(&user).cloned() else { return Some(None) };
         let key = digest(&SHA256, &[user.as_bytes(), b":", &password].concat()).as_ref().to_vec();
         if self.admitted.lock().contains(&key) {
-            return Some(true);
+            return Some(Some(user));
         }
         let _turn = self.turn.acquire().await;
         let is_right = turns.run(namespace, move || verify(&hash, &password)).await?;
@@ -48,7 +53,7 @@ impl Users {
             }
             admitted.insert(key);
         }
-        Some(is_right)
+        Some(is_right.then_some(user))
     }
 }
 

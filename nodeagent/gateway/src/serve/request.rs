@@ -8,22 +8,22 @@ use http::{Method, Request, Response, StatusCode};
 use http_body::Body as _;
 use hyper::body::Incoming;
 use keelson_routing::meta::Kind;
-use keelson_routing::middleware::Middleware;
+use keelson_routing::middleware::Verification;
 use keelson_routing::path::Path;
-use keelson_routing::rule::Settings;
+use keelson_routing::rule::Edit;
 
 use super::asked::Asked;
 use super::download::{Content, Download};
-use super::failure::{BAD_PATH, Failure, MISCONFIGURED, TOO_LARGE};
+use super::failure::{BAD_PATH, Failure, LONG_REDIRECT, MISCONFIGURED, TOO_LARGE};
 use super::forward::{self, Outgoing};
+use super::identity::Identity;
 use super::lingering::Lingering;
 use super::peer::Record;
 use super::replies::{empty, redirect, text};
 use super::routing::{self, Routed};
-use super::sign_on::{self, Verdict};
 use super::tee::Tee;
 use super::upload::{Source, Upload};
-use super::{client_auth, compress, headers, mirror};
+use super::{access, client_auth, compress, headers, mirror};
 
 const CHALLENGES: &str = "/.well-known/acme-challenge/";
 
@@ -104,55 +104,60 @@ async fn serve(
     if settings.closed {
         return Err(MISCONFIGURED);
     }
-    if let Some(response) = reply_at_once(asked, routed, is_preflight, body.size_hint().lower())? {
+    let mut identity = Identity::default();
+    // A client that needs a certificate and has no TLS is redirected, so that it can present one.
+    let is_redirected = needs_https(asked, routed) || (!asked.peer.tls && rule.backends.is_empty());
+    if let Some(auth) =
+        middleware.client_auth.as_ref().filter(|auth| !is_redirected || auth.verification != Verification::Required)
+        && let Some(response) = Box::pin(client_auth::check(auth, asked.peer, &mut identity)).await?
+    {
+        return Ok(response);
+    }
+    if let Some(response) = reply_at_once(asked, routed, &parts, is_preflight, body.size_hint().lower())? {
         return Ok(response);
     }
     if let Some(limits) = &middleware.limits {
         record.admitted = server.limiter.admit(&rule.origin, limits, asked.client.address, record.exchange.started)?;
     }
-    let needs_credentials = check_address(asked, settings, middleware)?;
+    let takes_credentials = access::check_address(asked, routed)?;
     let upgrade = headers::upgrade(&parts);
     headers::forward(&mut parts.headers, asked.peer, asked.client, asked.authority);
-    if let Some(auth) = &middleware.client_auth
-        && let Some(response) = Box::pin(client_auth::check(auth, asked.peer, &mut parts.headers)).await?
+    identity.tell_certificate(&mut parts.headers);
+    let mut response = if takes_credentials
+        && let Some(denial) = Box::pin(access::check_credentials(asked, routed, &parts, &mut identity, record)).await?
     {
-        return Ok(response);
+        denial
+    } else {
+        pass_on(asked, routed, &identity, Request::from_parts(parts, body), upgrade, record).await?
+    };
+    if let Some(reply) = identity.sign_on {
+        reply.add_cookies_to(&mut response);
     }
-    if let Some(auth) = &settings.basic_auth {
-        let users = server.secrets.load().users.get(&auth.secret).cloned().ok_or(MISCONFIGURED)?;
-        let authorization = parts.headers.remove(header::AUTHORIZATION);
-        let busy = Failure(StatusCode::SERVICE_UNAVAILABLE, "too many passwords wait to be checked");
-        let admits = users.admit(authorization, &server.hashing, &auth.secret.namespace);
-        if needs_credentials && !Box::pin(admits).await.ok_or(busy)? {
-            let mut response = text(StatusCode::UNAUTHORIZED, "401 Unauthorized\n".to_owned());
-            response.headers_mut().insert(header::WWW_AUTHENTICATE, auth.challenge.clone());
-            return Ok(response);
-        }
-    }
-    let mut cookies = None;
-    if let Some(wanted) = &middleware.sign_on {
-        sign_on::remove_forged(wanted, &mut parts.headers);
-        if needs_credentials {
-            let backend = routed.sign_on.as_ref().ok_or(MISCONFIGURED)?;
-            match Box::pin(sign_on::ask(wanted, backend, asked, &mut parts, &settings.timeouts, record)).await? {
-                Verdict::Allowed(given) => cookies = Some(given),
-                Verdict::Denied(response) => return Ok(*response),
-            }
-        }
-    }
-    let mut response = pass_on(asked, routed, Request::from_parts(parts, body), upgrade, record).await?;
-    cookies.into_iter().for_each(|cookies| cookies.add_to(&mut response));
     Ok(response)
+}
+
+/// Another ACME client, such as cert-manager, may wait for the host's first certificate, so challenges are served in plain HTTP.
+fn needs_https(asked: &Asked<'_>, routed: &Routed) -> bool {
+    routed.redirects_to_https && !asked.client.https && !asked.path.matched.starts_with(CHALLENGES)
 }
 
 /// What reaches no backend, and needs no credentials.
 fn reply_at_once(
     asked: &Asked<'_>,
     routed: &Routed,
+    request: &Parts,
     is_preflight: bool,
     body_bytes: u64,
 ) -> Result<Option<Response<Content>>, Failure> {
     let (settings, https) = (&routed.rule.settings, asked.client.https);
+    let middleware = routed.middleware();
+    for wanted in middleware.server_snippet.iter().chain(&middleware.snippet).flat_map(|it| &it.redirects) {
+        let anonymous = Identity::default();
+        let variables = anonymous.variables(asked, routed, request);
+        if wanted.applies(&variables) {
+            return redirect(wanted.code, wanted.url.expand(&variables).ok_or(LONG_REDIRECT)?).map(Some);
+        }
+    }
     if let Some(root) = settings.app_root.as_ref().filter(|_| asked.path.matched == "/") {
         let scheme: &[u8] = if https { b"https://" } else { b"http://" };
         return redirect(StatusCode::FOUND, [scheme, asked.authority.as_bytes(), root.as_bytes()].concat()).map(Some);
@@ -169,28 +174,17 @@ fn reply_at_once(
         routed.edit_response(response.headers_mut());
         return Ok(Some(response));
     }
-    // Another ACME client, such as cert-manager, may wait for the host's first certificate.
-    if routed.redirects_to_https && !https && !asked.path.matched.starts_with(CHALLENGES) {
+    if needs_https(asked, routed) {
         let location = format!("https://{}{}", asked.host, asked.with_query(&asked.path.sent));
         return redirect(StatusCode::PERMANENT_REDIRECT, location).map(Some);
     }
     Ok(None)
 }
 
-/// False if the client's address is enough to let it pass.
-fn check_address(asked: &Asked<'_>, settings: &Settings, middleware: &Middleware) -> Result<bool, Failure> {
-    let is_allowed = headers::is_allowed(settings, asked.client.address);
-    let is_denied = || settings.denied.iter().any(|range| range.contains(&asked.client.address));
-    let takes_credentials = settings.basic_auth.is_some() || middleware.sign_on.is_some();
-    if middleware.is_satisfied_by_any && takes_credentials && !is_denied() {
-        return Ok(!is_allowed || settings.allowed.is_none());
-    }
-    if is_allowed { Ok(true) } else { Err(Failure(StatusCode::FORBIDDEN, "this address is not allowed")) }
-}
-
 async fn pass_on(
     asked: &Asked<'_>,
     routed: &Routed,
+    identity: &Identity,
     request: Request<Lingering>,
     upgrade: Option<HeaderValue>,
     record: &mut Record,
@@ -202,12 +196,19 @@ async fn pass_on(
     let backend: &Arc<_> = routed.backend.as_ref().ok_or(Failure(status, super::backend::MISSING))?;
     let (protocol, may_loop) = backend.open(settings.timeouts.connect).await.map_err(|why| Failure(status, why))?;
     record.exchange.protocol = protocol;
+    // The hops are read before any snippet or filter can change them.
     let hops = may_loop.then(|| headers::next_hop(&parts.headers)).transpose()?;
+    identity.tell_backend(asked, routed, &mut parts)?;
     parts.uri = asked.uri(routed.rewritten.as_ref())?;
     for filters in routed.filters() {
         if let Some(host) = &filters.host {
             parts.headers.insert(header::HOST, host.clone());
         }
+        let replaced = filters.request.iter().filter_map(|edit| match edit {
+            Edit::Set(name, _) | Edit::Remove(name) => Some(name),
+            Edit::Add(..) => None,
+        });
+        headers::remove_alike(&mut parts.headers, replaced);
         filters.request.iter().for_each(|edit| edit.apply(&mut parts.headers));
     }
     let copies = match &routed.middleware().mirrors[..] {

@@ -10,6 +10,7 @@ use keelson_routing::meta::Kind;
 use keelson_routing::middleware::{SignOn, SignOnServer};
 use keelson_routing::rule::{Rule, Target};
 use keelson_routing::table::Table;
+use keelson_routing::vouched::{self, Vouched};
 
 use super::backend::Backend;
 use super::tee::Allowance;
@@ -21,6 +22,8 @@ pub struct Routes {
     /// The ports of each Service that is named.
     pub backends: HashMap<ObjectKey, Vec<(BackendKey, Arc<Backend>)>>,
     pub sign_on: HashMap<SignOnKey, Arc<Backend>>,
+    /// The headers that no client may send to a Service.
+    pub vouched: HashMap<ObjectKey, Vouched>,
     /// Of each namespace that has mirrors.
     pub allowances: HashMap<Arc<str>, Allowance>,
 }
@@ -73,6 +76,7 @@ impl Routes {
 
     /// Gives each target of the table and of the forwards a backend. Those that `before` has keep their connections.
     pub fn add_backends(&mut self, before: &Routes) {
+        self.vouched = vouched::by_service(&self.table);
         let of_rules = self.table.rules().flat_map(|rule| {
             rule.backends.iter().flat_map(|backend| &backend.target).map(|target| (target, Purpose::of(rule)))
         });

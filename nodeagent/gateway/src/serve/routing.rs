@@ -8,6 +8,7 @@ use keelson_routing::budget::{Budget, Exceeded};
 use keelson_routing::middleware::{Canary, Choice, Middleware};
 use keelson_routing::path::Path;
 use keelson_routing::rule::{Filters, Rule, Weighted};
+use keelson_routing::vouched::Vouched;
 
 use super::backend::Backend;
 use super::failure::{Failure, MISDIRECTED};
@@ -28,6 +29,7 @@ pub struct Routed {
     pub redirects_to_https: bool,
     pub backend: Option<Arc<Backend>>,
     pub sign_on: Option<Arc<Backend>>,
+    pub vouched: Option<Vouched>,
     middleware: Option<Arc<Middleware>>,
     backend_filters: Option<Arc<Filters>>,
     /// If the rule rewrites the path: the new one, or None if that is not allowed.
@@ -94,6 +96,11 @@ impl Search<'_> {
         let Some(entry) = frontend.route_within(self.host, &self.path.matched, self.request, &mut budget)? else {
             return Ok(Err(NOT_FOUND));
         };
+        // The plan cannot know which other names lead back to a gateway.
+        let protected_host = self.request.headers.get(headers::SIGN_ON_FOR);
+        if protected_host.is_some_and(|protected| !frontend.may_sign_on(entry, self.host, protected.as_bytes())) {
+            return Ok(Err(Failure(StatusCode::NOT_FOUND, "no route is meant for this request of a sign-on")));
+        }
         // A browser uses a connection for all hosts of its certificate, and connects anew after 421 (RFC 9113, section 9.1.1).
         let is_borrowed =
             |it: &Greeting| it.name != self.host && frontend.is_foreign(&it.name, entry) && it.vouches_for(self.host);
@@ -115,6 +122,7 @@ impl Search<'_> {
             redirects_to_https: entry.redirects_to_https,
             backend: chosen.and_then(|chosen| routes.backend(chosen.target.as_ref()?, Purpose::of(&rule))).cloned(),
             sign_on: middleware.sign_on.as_ref().and_then(|it| routes.sign_on.get(&SignOnKey::of(&rule, it))).cloned(),
+            vouched: chosen.and_then(|chosen| routes.vouched.get(&chosen.target.as_ref()?.service)).cloned(),
             middleware: entry.middleware.clone(),
             backend_filters,
             rule,

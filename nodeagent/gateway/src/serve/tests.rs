@@ -13,6 +13,7 @@ mod published;
 mod site;
 mod stopping;
 mod tenants;
+mod vouching;
 
 use std::convert::Infallible;
 use std::net::{Ipv4Addr, SocketAddr};

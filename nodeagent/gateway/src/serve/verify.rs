@@ -8,15 +8,15 @@ use std::io;
 use std::sync::{Arc, LazyLock};
 
 use keelson_client::ObjectKey;
-use keelson_process::identity::verifier;
+use keelson_process::identity::x509::{self, Purpose};
+use keelson_process::identity::{Bundle, verifier};
 use keelson_routing::backend_tls::{AltName, Validation};
 use keelson_routing::middleware::Authority;
-use rustls::RootCertStore;
-use rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::client::{Resumption, verify_server_name};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use tokio_rustls::TlsConnector;
-use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
+use x509_parser::prelude::GeneralName;
 
 use super::dial::{self, Stream};
 use super::turns::Turns;
@@ -30,11 +30,7 @@ const OTHER_NAME: Untrusted = Untrusted("the backend's certificate has no name t
 /// They leave the chain to [`check`]. Policies of different namespaces may have the same hostname, so no session is kept under it.
 static CONNECTORS: LazyLock<[TlsConnector; 2]> =
     LazyLock::new(|| dial::connectors(&verifier::checking(|_| Ok(())), &Resumption::disabled()));
-static SYSTEM: LazyLock<RootCertStore> = LazyLock::new(|| {
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-    roots
-});
+static SYSTEM: LazyLock<Bundle> = LazyLock::new(|| Bundle::new(rustls_native_certs::load_native_certs().certs));
 
 /// Why a backend gets no request. The client is told.
 #[derive(Debug, thiserror::Error)]
@@ -71,21 +67,9 @@ fn check(
 ) -> Result<(), Untrusted> {
     let (leaf, intermediates) = chain.split_first().ok_or(NOT_SIGNED)?;
     let parsed = ParsedCertificate::try_from(leaf).map_err(|_| NOT_SIGNED)?;
-    let (_, fields) = X509Certificate::from_der(leaf).map_err(|_| NOT_SIGNED)?;
-    // `openssl req -x509` marks its certificate as a CA. Go and OpenSSL take that as a server's own, and webpki does not.
-    let is_pinned = fields.validity().is_valid() && authorities.iter().any(|authority| authority.has(leaf));
-    let mut roots = authorities.iter().map(|it| it.roots()).chain(validation.trusts_system.then(|| &*SYSTEM));
-    let signs = |roots| {
-        verify_server_cert_signed_by_trust_anchor(
-            &parsed,
-            roots,
-            intermediates,
-            UnixTime::now(),
-            verifier::algorithms().all,
-        )
-        .is_ok()
-    };
-    if !is_pinned && !roots.any(signs) {
+    let fields = x509::parse(leaf).map_err(|_| NOT_SIGNED)?;
+    let mut bundles = authorities.iter().map(|it| it.bundle()).chain(validation.trusts_system.then(|| &*SYSTEM));
+    if !bundles.any(|bundle| bundle.verify(Purpose::Server, leaf, intermediates, UnixTime::now()).is_ok()) {
         return Err(NOT_SIGNED);
     }
     let own = fields.subject_alternative_name().ok().flatten().map_or(&[][..], |it| &it.value.general_names);

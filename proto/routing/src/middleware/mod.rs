@@ -3,24 +3,26 @@
 //! Some of it comes from other objects than the rule's: client certificates hold for a whole host, and a canary is an Ingress of
 //! its own. So the plan puts it together, and it stands beside the rule in the table.
 
+mod authority;
 mod canary;
 mod client_auth;
 mod cors;
 mod sign_on;
-mod template;
 
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use authority::{Authority, Rejection};
 pub use canary::{Canary, Choice};
-pub use client_auth::{Authority, ClientAuth, Verification};
+pub use client_auth::{ClientAuth, Verification};
 pub use cors::{Cors, Grant};
 use ipnet::IpNet;
 pub use sign_on::{SignOn, SignOnServer};
-pub use template::{Template, Variables};
 
 use crate::annotation_reader::Reader;
 use crate::rule::Target;
+use crate::snippets::Snippet;
+pub use crate::template::{Template, Variables};
 
 /// `"true"` on an Ingress or a route compresses its responses.
 pub(crate) const COMPRESS: &str = "keelson.dev/compress";
@@ -31,7 +33,10 @@ pub struct Middleware {
     pub cors: Option<Arc<Cors>>,
     pub limits: Option<Arc<Limits>>,
     pub sign_on: Option<Arc<SignOn>>,
-    /// A client in the allowed ranges needs no credentials, and one with credentials may have any address.
+    /// Of `configuration-snippet`.
+    pub snippet: Option<Arc<Snippet>>,
+    pub server_snippet: Option<Arc<Snippet>>,
+    /// An allowed address, a password or a sign-on is enough without the others.
     pub is_satisfied_by_any: bool,
     /// Its Service is the rule's second backend, with the weight 0.
     pub canary: Option<Arc<Canary>>,
@@ -55,6 +60,8 @@ impl Middleware {
         cors: None,
         limits: None,
         sign_on: None,
+        snippet: None,
+        server_snippet: None,
         is_satisfied_by_any: false,
         canary: None,
         buffers: false,
@@ -81,13 +88,23 @@ impl Middleware {
             cors,
             limits,
             sign_on,
+            snippet,
+            server_snippet,
             is_satisfied_by_any,
             canary,
             buffers,
             compresses,
             mirrors,
         } = &self;
-        let parts = [client_auth.is_some(), cors.is_some(), limits.is_some(), sign_on.is_some(), canary.is_some()];
+        let parts = [
+            client_auth.is_some(),
+            cors.is_some(),
+            limits.is_some(),
+            sign_on.is_some(),
+            snippet.is_some(),
+            server_snippet.is_some(),
+            canary.is_some(),
+        ];
         (parts.contains(&true) || *is_satisfied_by_any || *buffers || *compresses || !mirrors.is_empty())
             .then(|| Arc::new(self))
     }

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use http::uri::Authority;
 use http::{HeaderName, Method};
 
-use super::Template;
 use crate::annotation_reader::Reader;
 use crate::meta::comma_separated;
 use crate::rule::may_be_edited;
-use crate::snippets;
+use crate::template::Template;
+use crate::{path, snippets};
 
 const MOST_HEADERS: usize = 64;
 const URL: &str = "an http or https URL whose host is a name, an address or $host, with no unknown variable";
@@ -40,6 +40,18 @@ pub struct SignOnServer {
 }
 
 impl SignOn {
+    /// Returns the fixed part of its path, if its requests go to this host.
+    pub(crate) fn path_at(&self, host: &str) -> Option<String> {
+        let is_there =
+            |server: &SignOnServer| server.host.trim_end_matches('.') == host && [80, 443].contains(&server.port);
+        self.target
+            .beginning()
+            .split('?')
+            .next()
+            .filter(|_| self.server.as_ref().is_none_or(is_there))
+            .map(path::decode)
+    }
+
     pub(super) fn read(reader: &mut Reader<'_>) -> Option<SignOn> {
         let (server, target) = reader.take("auth-url", URL, url)?;
         let method = reader.take("auth-method", "an HTTP method", |text| {
@@ -103,9 +115,7 @@ fn url(text: &str) -> Option<(Option<SignOnServer>, Template)> {
 
 fn headers(snippet: &str) -> Option<Vec<(HeaderName, Template)>> {
     let header = |words: Vec<String>| match &words[..] {
-        [directive, name, value] if directive == "proxy_set_header" && !value.contains('\\') => {
-            Some((name.parse().ok()?, Template::parse(value)?))
-        }
+        [directive, name, value] if directive == "proxy_set_header" => snippets::request_header(name, value),
         _ => None,
     };
     let mut all: Vec<(HeaderName, _)> =

@@ -44,7 +44,10 @@ fn add_claims<'a>(ingress: &'a Ingress, servers: &mut Servers<'a>, plan: &mut Pl
             claim(HTTPS, host, *since, Use::AnyCertificate);
         }
         if let Some(rule) = servers.app_root(ingress, host) {
-            [HTTP, HTTPS].into_iter().for_each(|site| claim(site, host, *since, Use::redirect(rule.clone(), None)));
+            let middleware = servers.middleware(ingress, host).shared();
+            [HTTP, HTTPS]
+                .into_iter()
+                .for_each(|site| claim(site, host, *since, Use::redirect(rule.clone(), middleware.clone())));
         }
     }
     let mut hostless = ingress.hostless_since.iter();
@@ -54,7 +57,7 @@ fn add_claims<'a>(ingress: &'a Ingress, servers: &mut Servers<'a>, plan: &mut Pl
             // A script can follow the redirect only if that has the headers of CORS too.
             let middleware = Middleware {
                 cors: ingress.middleware.as_ref().and_then(|it| it.cors.clone()),
-                ..Middleware::default()
+                ..servers.middleware(ingress, host)
             }
             .shared();
             [HTTP, HTTPS]

@@ -16,6 +16,7 @@ mod references;
 mod routes;
 mod servers;
 mod sets;
+mod sign_ons;
 #[cfg(test)]
 mod tests;
 
@@ -143,6 +144,7 @@ pub fn plan_with_reservations(objects: &Objects, owners: &Owners, reservations: 
     gateways::add(objects, owners, &mut plan, &mut claims);
     claims::settle(claims, owners, reservations, &mut plan);
     sets::isolate(&mut plan);
+    sign_ons::close_misdirected(&mut plan);
     // A Service that got these ports would get the requests for all reserved hosts.
     if !reservations.is_empty() && !objects.have_other_controller() {
         plan.table.frontends.entry(claim::HTTP).or_default();

@@ -12,6 +12,7 @@ use crate::ingress::{Ingress, Written};
 use crate::meta::Problem;
 use crate::middleware::{ClientAuth, Middleware, Verification};
 use crate::rule::{Filters, Matcher, PathMatch, Redirect, Rewrite, Rule, Settings, Weighted};
+use crate::snippets::Snippet;
 use crate::unsupported::UNSUPPORTED;
 
 /// A namespace and a host.
@@ -25,6 +26,7 @@ struct Server<'a> {
     closed_by: Option<&'a Ingress>,
     app_root_of: Option<&'a Ingress>,
     client_auth: Option<&'a Arc<ClientAuth>>,
+    snippet: Option<&'a Arc<Snippet>>,
     /// It protects a path, so TLS is not passed through for the host.
     guarded_by: Option<&'a Ingress>,
 }
@@ -81,7 +83,9 @@ impl<'a> Servers<'a> {
         {
             self.without_slash.extend(written.without_slash().map(|path| ((namespace, &**host), path)));
             let client_auth = ingress.middleware.as_ref().and_then(|it| it.client_auth.as_ref());
-            let (has_certificate, has_app_root) = (named.cover(host), rule.settings.app_root.is_some());
+            let snippet = ingress.middleware.as_ref().and_then(|it| it.server_snippet.as_ref());
+            let has_certificate = named.cover(host) || ingress.without_certificate.contains(host);
+            let has_app_root = rule.settings.app_root.is_some();
             // The Ingresses of cert-manager's challenges allow all addresses by name.
             let is_guarded = !ingress.passthrough
                 && !written.needs_no_credentials(false)
@@ -92,6 +96,7 @@ impl<'a> Servers<'a> {
                 || ingress.has_regexes
                 || ingress.closes_hosts
                 || client_auth.is_some()
+                || snippet.is_some()
             {
                 let server = self.servers.entry((namespace, host)).or_default();
                 server.has_certificate |= has_certificate;
@@ -100,7 +105,20 @@ impl<'a> Servers<'a> {
                 server.app_root_of = server.app_root_of.or(has_app_root.then_some(ingress));
                 server.guarded_by = server.guarded_by.or(is_guarded.then_some(ingress));
                 server.client_auth = server.client_auth.or(client_auth);
+                server.snippet = server.snippet.or(snippet);
             }
+        }
+    }
+
+    /// Returns what holds for all requests of a host, also for those that are only redirected.
+    pub fn middleware(&self, ingress: &Ingress, host: &str) -> Middleware {
+        let Some(server) = self.servers.get(&(&*ingress.meta.key.namespace, host)) else {
+            return Middleware::default();
+        };
+        Middleware {
+            client_auth: server.client_auth.cloned(),
+            server_snippet: server.snippet.cloned(),
+            ..Middleware::default()
         }
     }
 
@@ -147,12 +165,19 @@ impl<'a> Servers<'a> {
         }
         let changed = |it: &Option<Arc<Middleware>>| it.as_deref().cloned().unwrap_or_default();
         let own = middleware.as_ref().and_then(|it| it.client_auth.as_ref());
-        // An Ingress that requires its own CA is not opened by an older one that asks for less.
-        if server.client_auth.is_some()
-            && !written.needs_no_credentials(ingress.passthrough)
-            && own.is_none_or(|own| own.verification != Verification::Required)
-        {
-            middleware = Middleware { client_auth: server.client_auth.cloned(), ..changed(&middleware) }.shared();
+        // The oldest Ingress decides for the host, but does not open one that requires more.
+        if let Some(of_host) = server.client_auth.filter(|_| !written.needs_no_credentials(ingress.passthrough)) {
+            match own.filter(|own| own.verification == Verification::Required) {
+                Some(own) if own.is_as_strict_as(of_host) => {}
+                Some(own) if !of_host.is_as_strict_as(own) => {
+                    report(other_client_auth(host));
+                    rule = rule.closed();
+                }
+                _ => middleware = Middleware { client_auth: Some(of_host.clone()), ..changed(&middleware) }.shared(),
+            }
+        }
+        if server.snippet.is_some() {
+            middleware = Middleware { server_snippet: server.snippet.cloned(), ..changed(&middleware) }.shared();
         }
         if let Some(&(other, index)) = self.canaries.get(&(key, written))
             && let Some(canary) = &other.canary
@@ -223,6 +248,14 @@ fn protections((Rule { settings, .. }, middleware): (&Rule, Option<&Arc<Middlewa
 fn is_as_protected(primary: (&Rule, Option<&Arc<Middleware>>), canary: (&Rule, Option<&Arc<Middleware>>)) -> bool {
     primary.0.settings.closed
         || protections(primary).into_iter().zip(protections(canary)).all(|(has, wants)| has || !wants)
+}
+
+fn other_client_auth(host: &str) -> Problem {
+    let message = format!(
+        "Requests for {host} get 503: an older Ingress asks for other client certificates, and that holds for the whole host. Give both \
+         the same auth-tls-secret, auth-tls-verify-depth and auth-tls-match-cn"
+    );
+    Problem::new("InvalidProtection", message)
 }
 
 fn closed_by(other: &Ingress, host: &str) -> Problem {

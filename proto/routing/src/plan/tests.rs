@@ -1,4 +1,5 @@
 mod closed;
+mod sign_ons;
 mod tenants;
 
 use serde::de::DeserializeOwned;

@@ -18,18 +18,21 @@ const SCRIPT: &str = r#"
         [ "$2" = ca ] || cat "$2.crt" >>"$1.crt"
     }
     # Newer versions of OpenSSL refuse a negative -days.
-    expired() { LD_PRELOAD=$(echo /usr/lib/*/faketime/libfaketimeMT.so.1) FAKETIME=-2d issue "$@"; }
+    expired() { LD_PRELOAD=$(echo /usr/lib/*/faketime/libfaketimeMT.so.1) FAKETIME=-2d "$@"; }
     for ca in ca other; do key $ca; openssl req -x509 -key $ca.key -subj /CN=ca -out $ca.crt; done
     client=extendedKeyUsage=clientAuth
-    issue ann ca $client; issue old ca; issue revoked ca; expired late ca $client; expired late-old ca
+    issue ann ca $client; issue old ca; issue revoked ca; expired issue late ca $client; expired issue late-old ca
     issue stranger other $client; issue old-stranger other; issue server ca extendedKeyUsage=serverAuth
     issue middle ca basicConstraints=CA:TRUE; issue deep middle $client; issue forged ann $client
     issue lower middle basicConstraints=CA:TRUE; issue deeper lower $client
     names=subjectAltName=DNS:web.test,URI:spiffe://shop/web
-    issue web middle $names; expired late-web ca $names; issue stranger-web other $names
+    issue web middle $names; expired issue late-web ca $names; issue stranger-web other $names
     key own; openssl req -x509 -key own.key -subj /CN=own -addext $names -out own.crt
+    key pinned; openssl req -x509 -key pinned.key -subj /CN=pinned -addext basicConstraints=critical,CA:FALSE -out pinned.crt
+    issue minted pinned $client; issue old-minted pinned; issue sealer ca keyUsage=keyEncipherment; cat ca.crt pinned.crt >mixed.crt
     touch index; printf '[ca]\ndefault_ca=a\n[a]\ndatabase=index\ndefault_md=sha256\ndefault_crl_days=1\n' >ca.cnf
-    for step in '-revoke revoked.crt' '-gencrl -out ca.crl'; do openssl ca -config ca.cnf -cert ca.crt -keyfile ca.key $step; done
+    ca() { openssl ca -config ca.cnf -cert ca.crt -keyfile ca.key "$@"; }
+    ca -revoke revoked.crt; ca -gencrl -out ca.crl; expired ca -gencrl -out stale.crl
 "#;
 
 pub struct Certificates(tempfile::TempDir);
@@ -46,8 +49,15 @@ impl Certificates {
         std::fs::read(self.0.path().join(name)).expect("it was made")
     }
 
+    pub fn directory(&self) -> &std::path::Path {
+        self.0.path()
+    }
+
+    /// After a dot, the name may have that of a revocation list.
     pub fn authority(&self, name: &str) -> Authority {
-        Authority::load(&self.file(&format!("{name}.crt")), Some(&self.file("ca.crl"))).expect("a CA")
+        let (name, list) =
+            name.split_once('.').map_or((name, None), |(name, list)| (name, Some(self.file(&format!("{list}.crl")))));
+        Authority::load(&self.file(&format!("{name}.crt")), list.as_deref()).expect("a CA")
     }
 
     pub fn pair(&self, name: &str) -> CertifiedKey {
@@ -56,14 +66,24 @@ impl Certificates {
     }
 }
 
-pub async fn present(site: &Site, pair: CertifiedKey, name: &'static str, is_old: bool) -> Box<dyn dial::Stream> {
+pub async fn present(site: &Site, pair: CertifiedKey, name: &str, is_old: bool) -> Box<dyn dial::Stream> {
+    handshake(site.connect(true).await, Some(pair), name, is_old).await
+}
+
+pub async fn handshake(
+    stream: Box<dyn dial::Stream>,
+    pair: Option<CertifiedKey>,
+    name: &str,
+    is_old: bool,
+) -> Box<dyn dial::Stream> {
     let builder =
         rustls::ClientConfig::builder_with_protocol_versions(&[if is_old { &TLS12 } else { &TLS13 }]).dangerous();
     let builder = builder.with_custom_certificate_verifier(keelson_process::identity::verifier::any_certificate());
-    let connector = tokio_rustls::TlsConnector::from(Arc::new(
-        builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(pair))),
-    ));
-    match connector.connect(name.try_into().expect("a name"), site.connect(true).await).await {
+    let connector = tokio_rustls::TlsConnector::from(Arc::new(match pair {
+        Some(pair) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(pair))),
+        None => builder.with_no_client_auth(),
+    }));
+    match connector.connect(name.to_owned().try_into().expect("a name"), stream).await {
         Ok(stream) => Box::new(stream),
         Err(_) => Box::new(tokio::io::empty()),
     }
@@ -89,15 +109,18 @@ async fn only_a_valid_certificate_of_the_hosts_ca_gets_in() {
         json!({ "nginx/ssl-redirect": "false", "nginx/auth-tls-pass-certificate-to-upstream": "true" }),
     )
     .await;
-    let bad = ["revoked", "late", "late-old", "stranger", "old-stranger", "server", "forged", "deeper"];
-    for (name, status) in ["ann", "old", "deep"].map(|name| (name, 200)).into_iter().chain(bad.map(|name| (name, 400)))
-    {
-        for is_old in [true, false] {
-            assert_eq!(
-                get(present(&site, certificates.pair(name), "app.test", is_old).await).await.status,
-                status,
-                "{name}"
-            );
+    for (authority, status, clients) in [
+        ("mixed", 200, "ann old deep pinned"),
+        ("mixed", 400, "late late-old stranger old-stranger server forged deeper sealer minted old-minted"),
+        ("ann", 400, "ann forged"),
+        ("ca.stale", 400, "ann"),
+        ("ca.ca", 400, "revoked deep"),
+        ("ca.ca", 200, "ann old"),
+    ] {
+        site.trust(Some(certificates.authority(authority)));
+        for (name, is_old) in clients.split(' ').flat_map(|name| [(name, true), (name, false)]) {
+            let got = get(present(&site, certificates.pair(name), "app.test", is_old).await).await;
+            assert_eq!(got.status, status, "{name}, trusting {authority}");
         }
     }
     let seen = get(present(&site, certificates.pair("ann"), "app.test", false).await).await.seen();
@@ -143,7 +166,8 @@ async fn the_other_annotations_mean_what_they_do_in_nginx() {
     for (name, value, client, expected) in [
         ("verify-client", "optional", None, "NONE"),
         ("verify-client", "optional", Some("stranger"), "400"),
-        ("verify-client", "optional_no_ca", Some("revoked"), "FAILED:certificate revoked"),
+        ("verify-client", "optional_no_ca", Some("stranger"), "FAILED:unable to verify the first certificate"),
+        ("verify-client", "optional_no_ca", Some("late"), "400"),
         ("verify-depth", "2", Some("deeper"), "SUCCESS"),
         ("match-cn", "CN=(ann|bob)", Some("ann"), "SUCCESS"),
         ("match-cn", "CN=(ann|bob)", Some("old"), "403"),

@@ -66,7 +66,7 @@ async fn a_sign_on_at_the_requests_own_host_stays_in_the_gateway_and_cannot_loop
     assert_eq!(site.send("GET /a", &[SIGNED_ON]).await.seen()["headers"]["remote-user"], "ann");
     let asked = site.backends.asked.lock().clone();
     assert_eq!([&asked["service"], &asked["headers"]["x-real-ip"]], ["proxy", "127.0.0.1"]);
-    assert_eq!(Site::with(annotations).await.send("GET /", &[SIGNED_ON]).await.status, 500);
+    assert_eq!(Site::with(annotations).await.send("GET /", &[SIGNED_ON]).await.status, 503);
 }
 
 #[tokio::test]

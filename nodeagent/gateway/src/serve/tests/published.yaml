@@ -340,14 +340,13 @@
   - {path: "/ejbca/publicweb/status/ocsp", http: true, status: 200, service: web}
 
 - name: Linkerd dashboard
-  closed: UnsupportedProtection
   source: linkerd/website, linkerd.io/content/2-edge/tasks/exposing-dashboard.md
   ingresses:
   - annotations: {"nginx/upstream-vhost": "$service_name.$namespace.svc.cluster.local:8084", "nginx/configuration-snippet": "proxy_set_header Origin \"\";\nproxy_hide_header l5d-remote-ip;\n", "nginx/auth-type": "basic", "nginx/auth-secret": "basic-auth", "nginx/auth-realm": "Authentication Required"}
     paths: ["Prefix / web"]
   requests:
   - {path: "/namespaces", http: true, status: 401}
-  - {path: "/namespaces", http: true, headers: {authorization: "Basic YW5uOnNlY3JldA==", origin: "http://app.test"}, status: 200, service: web}
+  - {path: "/namespaces", http: true, headers: {authorization: "Basic YW5uOnNlY3JldA==", origin: "http://app.test"}, status: 200, service: web, sent: {host: "web.shop.svc.cluster.local:8084"}}
 
 - name: Jira Data Center
   source: atlassian/data-center-helm-charts, src/main/charts/jira/templates/ingress.yaml

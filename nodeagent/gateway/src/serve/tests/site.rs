@@ -1,5 +1,6 @@
 //! A gateway with many objects, on both ports, whose Services each have a backend that tells what it got.
 
+use std::collections::HashSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use http::StatusCode;
@@ -12,6 +13,8 @@ use super::*;
 
 /// Has the headers that sign-on servers are known for, and sets a cookie.
 const SIGNED_ON: &str = "session=ok";
+/// The user `ann` has the password `secret`.
+pub const USERS: &[u8] = b"ann:{SHA}5en6G6MezRroT3XKqkdPOmY/BfQ=\n";
 
 pub struct Site {
     pub server: Arc<Server>,
@@ -31,7 +34,7 @@ pub struct Backends {
     /// The last request that each backend has read to its end.
     pub last: parking_lot::Mutex<HashMap<String, Value>>,
     /// What a sign-on that succeeds sets to `ann`.
-    identity: parking_lot::Mutex<Vec<http::HeaderName>>,
+    identity: parking_lot::Mutex<HashSet<http::HeaderName>>,
 }
 
 impl Backends {
@@ -69,7 +72,7 @@ impl Backends {
         let (parts, body) = request.into_parts();
         let body = body.collect().await?.to_bytes();
         let headers: Value =
-            parts.headers.iter().map(|(name, value)| (name.as_str(), json!(value.to_str().ok()))).collect();
+            parts.headers.keys().map(|name| (name.as_str(), distinct_values(&parts.headers, name))).collect();
         let (uri, checksum) =
             (parts.uri.path_and_query().map(ToString::to_string), body.iter().rposition(|it| *it == b'!'));
         let seen = json!({ "service": name, "method": parts.method.as_str(), "uri": uri, "headers": headers,
@@ -79,7 +82,11 @@ impl Backends {
         response = response.header("content-digest", "a=:AA==:");
         if headers["x-original-url"].is_string() || headers["x-original-method"].is_string() {
             self.asked.lock().clone_from(&seen);
-            response = match headers["cookie"].as_str() {
+            response = match if headers["authorization"] == "Bearer ok" {
+                Some(SIGNED_ON)
+            } else {
+                headers["cookie"].as_str()
+            } {
                 Some(SIGNED_ON) => self.identity.lock().iter().fold(response, |it, name| it.header(name, "ann")),
                 Some("session=banned") => response.status(403),
                 Some("session=odd") => response.status(302),
@@ -95,6 +102,13 @@ impl Backends {
         }
         Ok(response.body(seen.to_string().into()).expect("a response"))
     }
+}
+
+fn distinct_values(headers: &HeaderMap, name: &http::HeaderName) -> String {
+    let mut values =
+        Vec::from_iter(headers.get_all(name).iter().map(|value| String::from_utf8_lossy(value.as_bytes())));
+    values.dedup();
+    values.join(" | ")
 }
 
 /// `nginx/` in a key stands for the prefix of ingress-nginx. Each path has its type, itself and its Service, separated by blanks.
@@ -202,7 +216,7 @@ impl Site {
             backend.set(protocol, [backends.address(name, protocol.tls || passed).await], name);
         }
         for (rule, sign_on) in routes.table.middlewares().filter_map(|(rule, it)| Some((rule, it.sign_on.as_ref()?))) {
-            backends.identity.lock().clone_from(&sign_on.response_headers);
+            backends.identity.lock().extend(sign_on.response_headers.iter().cloned());
             let backend = sign_on.server.as_ref().map_or_else(Backend::to_itself, |_| Backend::default());
             if let Some(SignOnServer { host, tls, .. }) = &sign_on.server {
                 let protocol = keelson_routing::rule::Protocol { http2: false, tls: *tls };
@@ -222,21 +236,29 @@ impl Site {
         Site { server, backends, listeners }
     }
 
-    /// Each Secret that a rule names has this CA, or the user `ann` with the password `secret`.
+    /// Each Secret that a rule names has this CA, or [`USERS`].
     pub fn trust(&self, authority: Option<Authority>) {
-        let (routes, authority) = (self.server.routes.load(), authority.map(Arc::new));
-        let users = Arc::new(Users::new(b"ann:{SHA}5en6G6MezRroT3XKqkdPOmY/BfQ=\n"));
+        let authority = authority.map(Arc::new);
+        self.trust_by_name(|_| authority.clone());
+    }
+
+    pub fn trust_by_name(&self, authority: impl Fn(&str) -> Option<Arc<Authority>>) {
+        let (routes, users) = (self.server.routes.load(), Arc::new(Users::new(USERS)));
         let passwords = routes.table.rules().filter_map(|rule| Some(rule.settings.basic_auth.as_ref()?.secret.clone()));
         let of_clients = routes.table.middlewares().filter_map(|(_, it)| Some(it.client_auth.as_ref()?.secret.clone()));
         self.server.secrets.store(Arc::new(Secrets {
             users: passwords.map(|secret| (secret, users.clone())).collect(),
-            authorities: of_clients.filter_map(|secret| Some((secret, authority.clone()?))).collect(),
+            authorities: of_clients.filter_map(|secret| Some((secret.clone(), authority(&secret.name)?))).collect(),
             ..Secrets::default()
         }));
     }
 
+    pub fn address(&self, tls: bool) -> SocketAddr {
+        self.listeners[usize::from(tls)].address
+    }
+
     pub async fn connect(&self, tls: bool) -> Box<dyn dial::Stream> {
-        Box::new(TcpStream::connect(self.listeners[usize::from(tls)].address).await.expect("it listens"))
+        Box::new(TcpStream::connect(self.address(tls)).await.expect("it listens"))
     }
 
     pub async fn secure(&self) -> Box<dyn dial::Stream> {

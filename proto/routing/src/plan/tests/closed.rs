@@ -6,7 +6,7 @@ use super::*;
 use crate::table::Entry;
 use crate::unsupported::NGINX;
 
-fn entry<'a>(plan: &'a Plan, path: &str, header: &str) -> Option<&'a Entry> {
+pub(super) fn entry<'a>(plan: &'a Plan, path: &str, header: &str) -> Option<&'a Entry> {
     let request = http::Request::get(format!("http://a.test{path}")).header("x-team", header);
     let (request, ()) = request.body(()).expect("a request").into_parts();
     plan.table.frontends[&Site { address: None, port: 80 }].route("a.test", path, &request)
@@ -24,7 +24,7 @@ fn reached(plan: &Plan, path: &str, header: &str) -> Option<String> {
     Some(target.service.to_string())
 }
 
-fn nginx(pairs: &[(&str, &str)]) -> Value {
+pub(super) fn nginx(pairs: &[(&str, &str)]) -> Value {
     pairs.iter().map(|(name, value)| (format!("{NGINX}{name}"), json!(value))).collect()
 }
 
@@ -208,13 +208,38 @@ fn paths_beyond_the_limit_do_not_fall_to_another_ingress() {
 
 #[test]
 fn a_host_with_a_certificate_is_redirected_on_the_paths_of_all_its_ingresses() {
-    let backend = json!({ "service": { "name": "web", "port": { "number": 80 } } });
-    let spec = json!({ "tls": [{ "secretName": "tls", "hosts": ["a.test"] }], "defaultBackend": backend, "rules": [{ "host": "a.test" }] });
-    let others = [("n/admin", "/admin", json!({})), ("n/plain", "/plain", nginx(&[("ssl-redirect", "false")]))];
-    let others = others.map(|(key, path, annotations)| ingress(key, 1, annotations, &[("a.test", path, "Prefix")]));
-    let plan = plan(&with([&others[..], &[object("n/web", 9, json!({ "spec": spec }))]].concat()), &Owners::new());
-    let redirects = |path| entry(&plan, path, "").is_some_and(|entry| entry.redirects_to_https);
-    assert_eq!(["/", "/admin", "/plain"].map(redirects), [true, true, false]);
+    for tls in [json!({ "secretName": "tls", "hosts": ["a.test"] }), json!({ "hosts": ["a.test"] }), json!({})] {
+        let backend = json!({ "service": { "name": "web", "port": { "number": 80 } } });
+        let spec = json!({ "tls": [tls], "defaultBackend": backend, "rules": [{ "host": "a.test" }] });
+        let others = [("n/admin", "/admin", json!({})), ("n/plain", "/plain", nginx(&[("ssl-redirect", "false")]))];
+        let others = others.map(|(key, path, annotations)| ingress(key, 1, annotations, &[("a.test", path, "Prefix")]));
+        let plan = plan(&with([&others[..], &[object("n/web", 9, json!({ "spec": spec }))]].concat()), &Owners::new());
+        let redirects = |path| entry(&plan, path, "").is_some_and(|entry| entry.redirects_to_https);
+        assert_eq!(["/", "/admin", "/plain"].map(redirects), [true, true, false], "{tls}");
+    }
+}
+
+#[test]
+fn an_ingress_admits_no_certificate_that_the_oldest_of_its_host_keeps_out() {
+    let (ca, only_ann) = (("auth-tls-secret", "ca"), ("auth-tls-match-cn", "CN=ann"));
+    for (older, newer, admits_bob) in [
+        (vec![ca], vec![ca], Some(true)),
+        (vec![ca, only_ann], vec![ca], Some(false)),
+        (vec![ca, ("auth-tls-verify-client", "optional")], vec![ca, only_ann], Some(false)),
+        (vec![ca], vec![("auth-tls-secret", "other")], None),
+    ] {
+        let older = ingress("n/older", 9, nginx(&older), &[("a.test", "/", "Prefix")]);
+        let plan = plan(
+            &with(vec![ingress("n/newer", 1, nginx(&newer), &[("a.test", "/new", "Prefix")]), older]),
+            &Owners::new(),
+        );
+        let open = entry(&plan, "/new", "").filter(|it| !it.rule.settings.closed);
+        assert_eq!(
+            open.and_then(|it| Some(it.middleware.as_ref()?.client_auth.as_ref()?.admits("CN=bob"))),
+            admits_bob
+        );
+        assert_eq!(plan.conflicts.is_empty(), admits_bob.is_some());
+    }
 }
 
 #[test]

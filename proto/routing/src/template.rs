@@ -1,17 +1,19 @@
-//! Text with nginx's variables in it, as the annotations for sign-on have it.
+//! Text with nginx's variables in it, as snippets and the annotations for sign-on have it.
 
 use std::net::IpAddr;
 
-use http::HeaderName;
 use http::request::Parts;
+use http::{HeaderName, HeaderValue};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+
+use crate::rule::{Port, Rule};
 
 const MOST_PIECES: usize = 64;
 const LONGEST_EXPANDED: usize = 64 << 10;
 /// All but the unreserved characters of RFC 3986.
 const COMPONENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
-#[derive(Debug, PartialEq)]
+#[derive(Debug, Default, PartialEq)]
 pub struct Template(Vec<Piece>);
 
 #[derive(Debug, PartialEq)]
@@ -28,6 +30,13 @@ enum Piece {
     EscapedTarget,
     Client,
     Header(HeaderName),
+    User,
+    /// An index into [`Variables::certificate`].
+    Certificate(usize),
+    Namespace,
+    Ingress,
+    Service,
+    ServicePort,
 }
 
 /// What a template may name of a request.
@@ -40,6 +49,11 @@ pub struct Variables<'a> {
     pub path: &'a str,
     pub client: IpAddr,
     pub request: &'a Parts,
+    pub rule: &'a Rule,
+    /// The name of the user whose password the gateway has checked. It is empty for any other client.
+    pub user: &'a str,
+    /// The outcome of checking the client's certificate, its subject, its issuer and its PEM, as far as there are any.
+    pub certificate: &'a [HeaderValue],
 }
 
 fn variable(name: &str) -> Option<Piece> {
@@ -54,6 +68,16 @@ fn variable(name: &str) -> Option<Piece> {
         "request_uri" => Piece::Target,
         "escaped_request_uri" => Piece::EscapedTarget,
         "remote_addr" => Piece::Client,
+        "proxy_add_x_forwarded_for" => Piece::Header(HeaderName::from_static("x-forwarded-for")),
+        "remote_user" => Piece::User,
+        "ssl_client_verify" => Piece::Certificate(0),
+        "ssl_client_s_dn" => Piece::Certificate(1),
+        "ssl_client_i_dn" => Piece::Certificate(2),
+        "ssl_client_escaped_cert" => Piece::Certificate(3),
+        "namespace" => Piece::Namespace,
+        "ingress_name" => Piece::Ingress,
+        "service_name" => Piece::Service,
+        "service_port" => Piece::ServicePort,
         _ => Piece::Header(name.strip_prefix("http_")?.replace('_', "-").parse().ok()?),
     })
 }
@@ -76,10 +100,21 @@ impl Template {
         (parts.next().is_none() && is_printable).then_some(Template(pieces))
     }
 
+    /// Whether it tells a user or a certificate that the gateway has checked.
+    pub(crate) fn identifies_client(&self) -> bool {
+        self.0.iter().any(|piece| matches!(piece, Piece::User | Piece::Certificate(_)))
+    }
+
+    /// Returns the text before its first variable.
+    pub(crate) fn beginning(&self) -> &str {
+        if let Some(Piece::Text(text)) = self.0.first() { text } else { "" }
+    }
+
     /// None if it would be too long.
     pub fn expand(&self, of: &Variables<'_>) -> Option<String> {
         let query = of.request.uri.query();
         let target = || [of.path, query.map_or("", |_| "?"), query.unwrap_or_default()];
+        let backend = of.rule.backends.first().and_then(|backend| backend.target.as_ref());
         let mut text = String::new();
         for piece in &self.0 {
             match piece {
@@ -95,6 +130,15 @@ impl Template {
                 Piece::EscapedTarget => text.extend(target().iter().flat_map(|it| utf8_percent_encode(it, COMPONENT))),
                 Piece::Client => text += &of.client.to_string(),
                 Piece::Header(name) => text.extend(of.request.headers.get(name).and_then(|it| it.to_str().ok())),
+                Piece::User => text += of.user,
+                Piece::Certificate(index) => text.extend(of.certificate.get(*index).and_then(|it| it.to_str().ok())),
+                Piece::Namespace => text += &of.rule.origin.key.namespace,
+                Piece::Ingress => text += &of.rule.origin.key.name,
+                Piece::Service => text.extend(backend.map(|it| &*it.service.name)),
+                Piece::ServicePort => text.extend(backend.map(|it| match &it.port {
+                    Port::Number(number) => number.to_string(),
+                    Port::Name(name) => name.to_string(),
+                })),
             }
             if text.len() > LONGEST_EXPANDED {
                 return None;
@@ -109,11 +153,25 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::meta::{Kind, Origin};
+    use crate::rule::Matcher;
 
     fn expand(template: &str, uri: &str) -> Option<String> {
         let (request, ()) = http::Request::put(uri).header("x-team", "red").body(()).expect("valid").into_parts();
         let (host, authority, path, client) = ("a.test", "A.test:8443", request.uri.path(), [192, 0, 2, 1].into());
-        Template::parse(template)?.expand(&Variables { https: true, host, authority, path, client, request: &request })
+        let origin = Origin { kind: Kind::Ingress, key: keelson_client::ObjectKey::new("shop", "web") };
+        let (rule, user, certificate) = (&Rule::without_backend(origin.into(), Matcher::rest()), "ann", &[]);
+        Template::parse(template)?.expand(&Variables {
+            https: true,
+            host,
+            authority,
+            path,
+            client,
+            request: &request,
+            rule,
+            user,
+            certificate,
+        })
     }
 
     #[test]
@@ -123,6 +181,7 @@ mod tests {
             ("https://$host/start?rd=$escaped_request_uri", Some("https://a.test/start?rd=%2Fa%2520b%3Fc%3Dd%26e")),
             ("${request_method}S $uri$is_args$args", Some("PUTS /a%20b?c=d&e")),
             ("$remote_addr,$http_x_team,$http_none", Some("192.0.2.1,red,")),
+            ("$remote_user@$ingress_name.$namespace$ssl_client_s_dn", Some("ann@web.shop")),
             ("$hostname", None),
             ("a\nb", None),
         ] {
