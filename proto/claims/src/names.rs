@@ -198,7 +198,10 @@ fn of_ingress(spec: &Value, annotations: &Value) -> Claims {
 }
 
 fn of_gateway(spec: &Value, annotations: &Value) -> Claims {
-    let of_listener = |it: &Value| [host(text(&it["hostname"])), listener_port(it), listener_routes(it)];
+    // A listener for TCP or UDP serves no host. Its hostname must not gain a date by which it could later take another namespace's.
+    let of_host =
+        |it: &Value| host(if matches!(text(&it["protocol"]), "TCP" | "UDP") { "" } else { text(&it["hostname"]) });
+    let of_listener = |it: &Value| [of_host(it), listener_port(it), listener_routes(it)];
     let mut names: BTreeSet<String> = items(&spec["listeners"]).iter().flat_map(of_listener).collect();
     names.extend((text(&annotations["keelson.dev/acme"]).trim() == "true").then(|| ACME.to_owned()));
     names.extend(spec.get("allowedListeners").map(listener_sets));

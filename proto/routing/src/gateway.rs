@@ -277,14 +277,15 @@ impl Listener {
                 unresolved = rejection("InvalidCertificateRef", "certificateRefs must name Secrets");
             }
         }
+        let hostname = if transport.is_some() { "" } else { text(&listener["hostname"]) };
         Listener {
             name: text(&listener["name"]).to_owned(),
-            hostname: if transport.is_some() { "" } else { text(&listener["hostname"]) }.into(),
+            hostname: hostname.into(),
             kinds: possible.iter().copied().filter(|kind| is_asked(kind.name())).collect(),
             forwards: transport.filter(|transport| is_asked(transport.route_kind())),
             rejected: rejected.or(reserved.filter(|_| is_reserved(port, protocol))),
             needs_certificate: written == "HTTPS",
-            host_since: record.since(&names::host(text(&listener["hostname"]))),
+            host_since: record.since(&names::host(hostname)),
             port_since: record.since(&names::listener_port(listener)),
             routes_since: record.since(&names::listener_routes(listener)),
             namespaces: Namespaces::read(&listener["allowedRoutes"]["namespaces"]).unwrap_or(Namespaces::Same),

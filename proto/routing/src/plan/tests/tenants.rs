@@ -178,6 +178,14 @@ fn a_host_that_is_only_named_goes_to_no_other_namespace() {
 }
 
 #[test]
+fn a_listener_for_tcp_keeps_no_host_for_later() {
+    let mut cluster = Cluster::default();
+    cluster.write("b/g", gateway("shared", &[("TCP", 8443, "shop.test")])).write("a/i", serving(&["*.test/"], &[]));
+    cluster.write("b/g", gateway("shared", &[("HTTP", 80, "shop.test")]));
+    assert_eq!(cluster.who(80, "shop.test/"), "a");
+}
+
+#[test]
 fn a_wildcard_keeps_later_names_out_and_lends_its_certificate_only_to_guests() {
     let (mut cluster, wildcard) = (Cluster::default(), serving(&["*.test/"], &["*.test"]));
     cluster.write("b/early", serving(&["early.test/"], &[])).write("a/i", wildcard.clone());
