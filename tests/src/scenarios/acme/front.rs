@@ -129,6 +129,12 @@ impl Front {
             added["replaces"] = order["replaces"].clone();
         }
         let mut response = self.forward(request)?;
+        // ZeroSSL does this, however soon it is done.
+        let is_polled =
+            ["/my-order", "/finalize-order", "/authZ", "/chalZ"].iter().any(|it| request.target.starts_with(it));
+        if is_polled && response.status == 200 {
+            response.headers += "retry-after: 86400\r\n";
+        }
         if let Some(added) = added.as_object().filter(|added| !added.is_empty()) {
             let mut body: serde_json::Map<String, Value> = serde_json::from_slice(&response.body)?;
             body.extend(added.clone());

@@ -6,10 +6,14 @@ use crate::harness::{Background, MACHINE, Result, eventually, run};
 
 pub const TSIG_NAME: &str = "acme-key";
 pub const TSIG_SECRET: &str = "dGhlIGtleSB3aXRoIHdoaWNoIHVwZGF0ZXMgYXJlIHNpZ25lZA==";
-/// Only the names under `web.test` lead to the node.
+/// Only the names under `web.test` and `open.corp.test` lead to the node.
 const ZONES: [&str; 3] = ["web.test", "corp.test", "cloud.test"];
+/// The machine's route to this address says that it is unreachable.
+const UNREACHABLE: &str = "192.0.2.80";
 
 pub fn start(directory: &Path) -> Result<Background> {
+    let route = run("ip", &["route", "add", "unreachable", UNREACHABLE], None)?;
+    assert!(route.succeeded(), "{}", route.stderr);
     let path = directory.display();
     let mut configuration = format!(
         "server:\n  listen: 127.0.0.1@53\n  rundir: {path}\n  udp-workers: 1\n  tcp-workers: 1\n  background-workers: 1\n\
@@ -21,7 +25,11 @@ pub fn start(directory: &Path) -> Result<Background> {
          zone:\n"
     );
     for zone in ZONES {
-        let hosts = if zone == "web.test" { format!("* A {MACHINE}\n") } else { String::new() };
+        let hosts = match zone {
+            "web.test" => format!("* A {MACHINE}\n"),
+            "corp.test" => format!("*.open A {MACHINE}\n*.closed A {UNREACHABLE}\nprivate A {UNREACHABLE}\n"),
+            _ => String::new(),
+        };
         let records = format!("$TTL 60\n@ SOA localhost. admin 1 60 60 60 60\n@ NS localhost.\n{hosts}");
         std::fs::write(directory.join(format!("{zone}.zone")), records)?;
         configuration += &format!("  - domain: {zone}\n");

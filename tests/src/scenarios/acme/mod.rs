@@ -1,5 +1,6 @@
 //! Certificates from pebble, with Knot as the name server: none is ordered twice, and each namespace gets only its own.
 
+mod challenges;
 mod cloudflare;
 mod front;
 mod interruptions;
@@ -66,5 +67,6 @@ fn story(site: &Site<'_>) -> Result<()> {
     assert_eq!(site.front.orders("brief.web.test").last().map(|order| &order["replaces"]), Some(&id.into()));
     let orders = ["shop.web.test", "limited.web.test", "*.corp.test", "*.lan.cloud.test"];
     assert_eq!((orders.map(|host| site.front.orders(host).len()), site.issued()), ([1, 1, 1, 0], 5));
-    until("the Ingress has no error", || Ok(shop.run("get ingress web --output=jsonpath={..error}")?.is_empty()))
+    until("the Ingress has no error", || Ok(shop.run("get ingress web --output=jsonpath={..error}")?.is_empty()))?;
+    challenges::story(site, &lab)
 }

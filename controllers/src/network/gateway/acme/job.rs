@@ -21,6 +21,7 @@ pub struct Shared {
     pub accounts: Accounts,
     /// The challenges that the nodes have been given.
     pub published: watch::Sender<BTreeMap<String, String>>,
+    pub is_port_80_open: watch::Sender<bool>,
     pub pace: Pace,
 }
 

@@ -6,6 +6,7 @@
 //! its Secret.
 
 mod account;
+mod choice;
 mod credentials;
 mod dns;
 mod failure;
@@ -80,6 +81,7 @@ impl Acme {
             records: Records::new(&watcher.client),
             accounts: Accounts::new(&watcher.client),
             published: Default::default(),
+            is_port_80_open: Default::default(),
             pace: Default::default(),
         };
         let (renewals, tasks) = Default::default();
@@ -121,7 +123,9 @@ impl Acme {
 
         let (tasks, renewals, shared) = (&mut self.tasks, &self.renewals, &self.shared);
         let mut round = Round { settings: &settings, shared, tasks, renewals, problems, now, next: now + time::HOUR };
-        round.run(&needs, view.is_open((Transport::Tcp, 80)));
+        let is_port_80_open = view.is_open((Transport::Tcp, 80));
+        shared.is_port_80_open.send_replace(is_port_80_open);
+        round.run(&needs, is_port_80_open);
         let Round { problems, mut next, .. } = round;
         if let Ok(server) = &settings.server {
             let in_use = needs.values().flatten().filter_map(|it| Some((it.key, it.leaf?.id.clone()?))).collect();

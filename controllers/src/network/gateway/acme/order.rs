@@ -16,19 +16,23 @@ use super::record::{Kept, OpenOrder};
 use super::requests::Hosts;
 use super::schedule::{self, ORDER_WINDOW};
 use super::settings::Server;
-use super::{proofs, time};
+use super::{choice, proofs, time};
 use crate::network::gateway::secrets::Leaf;
 
 const TIMEOUT: Duration = Duration::from_secs(600);
 /// For one change of the order's state. After that the job makes room for others, and the order is continued later.
 const POLLING: Duration = Duration::from_secs(120);
 const FIRST_POLL: Duration = Duration::from_millis(250);
+/// A longer `Retry-After` is ignored while polling: ZeroSSL names a day for an order that it finishes in seconds.
+const LONGEST_POLL_HINT: Duration = Duration::from_secs(90);
 
 pub struct Ordering {
     pub server: Arc<Server>,
     pub hosts: Hosts,
     /// The ID of the certificate that is renewed.
     pub replaces: Option<Arc<str>>,
+    /// When the certificate that is renewed ends, or 0 without one.
+    pub expires: time::Time,
     /// A change of these ends the back-off.
     pub inputs: String,
 }
@@ -67,6 +71,7 @@ impl Ordering {
         Ok(())
     }
 
+    /// Also succeeds without a certificate when a host turns to DNS-01, so that the next order follows without a back-off.
     async fn issue(&self, job: &Job, account_name: &str) -> Result<(), BoxError> {
         let http = Http::new(self.server.ca.as_deref())?;
         let account = job.shared.accounts.open(account_name, &self.server, &http).await?;
@@ -93,9 +98,20 @@ impl Ordering {
             self.finalize(&mut order, job).await?;
         }
         poll(&mut order, OrderStatus::Processing, &http).await?;
-        if order.state().status != OrderStatus::Valid {
+        let status = order.state().status;
+        let (is_overdue, is_invalid) = (status == OrderStatus::Pending, status == OrderStatus::Invalid);
+        if is_invalid {
             job.change(|record| record.order = None);
-            return Err(proofs::why_invalid(&mut order).await?.into());
+        }
+        if (is_overdue || is_invalid)
+            && choice::fall_back(&mut order, &self.hosts, is_overdue, self.expires, job).await?
+        {
+            return Ok(());
+        }
+        match status {
+            OrderStatus::Valid => {}
+            OrderStatus::Invalid => return Err(proofs::why_invalid(&mut order, &self.hosts).await?.into()),
+            _ => return Err("the ACME server is still working on the order".into()),
         }
         let chain = order.certificate().await.map_err(|error| close_if_gone(error.into()))?;
         keep(job, chain.unwrap_or_default())
@@ -137,15 +153,14 @@ fn is_gone(error: &BoxError) -> bool {
     rejection(error).is_some_and(|it| it.retry_after.is_none() && is_final(it))
 }
 
-/// Returns when the order has left the state.
+/// Returns when the order has left the state, or the time for that is over.
 async fn poll(order: &mut Order, state: OrderStatus, http: &Http) -> Result<(), BoxError> {
     let (deadline, mut pause) = (Instant::now() + POLLING, FIRST_POLL);
     while order.state().status == state {
-        let retry_after = http.retry_after();
-        let wait = retry_after.map_or(pause, |time| time::until(time).max(pause));
+        let hint = http.retry_after().map(time::until).filter(|hint| *hint <= LONGEST_POLL_HINT);
+        let wait = hint.unwrap_or_default().max(pause);
         if Instant::now() + wait > deadline {
-            let why = "the ACME server is still working on the order".to_owned();
-            return Err(Rejection { status: StatusCode::OK, why, retry_after }.into());
+            break;
         }
         tokio::time::sleep(wait).await;
         pause = pause.mul_f32(1.5);

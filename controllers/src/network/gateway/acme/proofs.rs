@@ -6,13 +6,15 @@ use std::time::Duration;
 use instant_acme::{AuthorizationStatus, ChallengeStatus, ChallengeType, Order};
 use keelson_process::BoxError;
 
-use super::dns;
 use super::job::Job;
 use super::record::Txt;
 use super::requests::{Hosts, MOST_HOSTS, Proof};
+use super::{choice, dns};
 
 /// For all nodes, and all sites of a name server, to have what one has been seen to have.
 const PROPAGATION: Duration = Duration::from_secs(2);
+/// A host that can fall back to DNS-01 waits this long for a node to open port 80, which may never happen.
+const PORT_TIMEOUT: Duration = Duration::from_secs(30);
 const LONGEST_PROOF: usize = 256;
 /// Of one record, with those of earlier orders that could not be removed.
 const MOST_TXT: usize = 4 * MOST_HOSTS;
@@ -30,6 +32,7 @@ pub async fn present(order: &mut Order, hosts: &Hosts, job: &Job) -> Result<(), 
         return Err("the ACME server has sent more challenges than there are hosts".into());
     }
     let (mut tokens, mut txt, mut waiting) = (BTreeMap::new(), BTreeSet::new(), BTreeMap::new());
+    let mut addresses = dns::Addresses::default();
     let mut authorizations = order.authorizations();
     while let Some(authorization) = authorizations.next().await {
         let mut authorization = authorization?;
@@ -40,6 +43,8 @@ pub async fn present(order: &mut Order, hosts: &Hosts, job: &Job) -> Result<(), 
         // No server can have a record made for a name that was not ordered.
         let proof = hosts.get(&*host).or_else(|| hosts.get(&*format!("*.{host}")));
         let proof = proof.ok_or("the ACME server asks to prove a host that was not ordered")?;
+        let needs_dns = choice::needs_dns(&authorization, hosts, &mut addresses, job).await;
+        let proof = if needs_dns { proof } else { &Proof::Http };
         let (kind, missing) = challenge_type(proof);
         let challenge = authorization.challenge(kind.clone()).ok_or(missing)?;
         let response = challenge.key_authorization();
@@ -72,6 +77,10 @@ pub async fn present(order: &mut Order, hosts: &Hosts, job: &Job) -> Result<(), 
     dns::publish(&txt, &job.settings.providers, &job.shared.pace).await?;
     let mut published = job.shared.published.subscribe();
     published.wait_for(|all| tokens.keys().all(|token| all.contains_key(token))).await.map(drop)?;
+    if !tokens.is_empty() {
+        let mut is_open = job.shared.is_port_80_open.subscribe();
+        let _ = tokio::time::timeout(PORT_TIMEOUT, is_open.wait_for(|is_open| *is_open)).await;
+    }
     if !waiting.is_empty() {
         tokio::time::sleep(PROPAGATION).await;
     }
@@ -93,14 +102,18 @@ pub async fn present(order: &mut Order, hosts: &Hosts, job: &Job) -> Result<(), 
 }
 
 /// The reason is mostly in the challenge that failed, not in the order.
-pub async fn why_invalid(order: &mut Order) -> Result<String, BoxError> {
+pub async fn why_invalid(order: &mut Order, hosts: &Hosts) -> Result<String, BoxError> {
     let of_order = order.state().error.as_ref().map(ToString::to_string);
     let mut authorizations = order.authorizations();
     while let Some(authorization) = authorizations.next().await {
         let mut authorization = authorization?;
+        let may_use_dns = matches!(hosts.get(&*authorization.identifier().to_string()), Some(Proof::Dns(..)));
         for challenge in &authorization.refresh().await?.challenges {
             let advice = match challenge.r#type {
                 ChallengeType::Dns01 => "The ACME server must see the zone in which the TXT record was made",
+                _ if may_use_dns => {
+                    "DNS-01 follows if HTTP-01 keeps failing, or if its credentials have challenge=dns-01"
+                }
                 _ => "The host's name must lead to port 80 of the nodes, or its owner can use DNS-01",
             };
             if let Some(problem) = &challenge.error {

@@ -39,6 +39,10 @@ pub struct Record {
     pub tokens: BTreeMap<String, String>,
     /// Those that may exist.
     pub txt: BTreeSet<Txt>,
+    /// Since when HTTP-01 has been failing, for hosts that may use DNS-01 instead.
+    pub http_failing_since: BTreeMap<String, Time>,
+    /// The hosts for which HTTP-01 has been given up until the next certificate is issued.
+    pub by_dns: BTreeSet<String>,
     pub failure: Option<Failure>,
     /// A CA's odd dates must not cause order after order.
     pub next_order: Time,

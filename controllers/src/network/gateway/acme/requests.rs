@@ -1,4 +1,4 @@
-//! Which hosts each Secret's certificate is to have, and how each is proved. Pure.
+//! Which hosts each Secret's certificate is to have, and how each may be proved. Pure.
 //!
 //! DNS-01 is done with the administrator's credentials, and so proves nothing about who asks. It is only for the namespace that
 //! owns a name, and a wildcard only if no name under it is another's. Asking for a wildcard is no claim to it: an annotation must
@@ -25,7 +25,7 @@ pub const MOST_HOSTS: usize = 100;
 #[derive(Clone)]
 pub enum Proof {
     Http,
-    /// With the provider's domain that has the host.
+    /// DNS-01 is allowed, in this domain of the provider. Whether it is used is a [choice](super::choice).
     Dns(Arc<Provider>, String),
 }
 

@@ -174,7 +174,8 @@ impl Round<'_> {
                 records.insert(name.to_owned(), record);
                 let replaces = destinations.iter().find_map(|it| self.renewals.replaces(it.leaf?));
                 let (server, hosts, inputs) = (server.clone(), first.request.hosts.clone(), self.inputs(destinations));
-                Work::Order(Ordering { server, hosts, replaces, inputs })
+                let expires = destinations.iter().map(|it| it.leaf.map_or(0, |leaf| leaf.ends)).min().unwrap_or(0);
+                Work::Order(Ordering { server, hosts, replaces, expires, inputs })
             }
             (Step::Store, Ok(server), Some(first)) => {
                 let secrets = destinations.iter().map(|it| {

@@ -76,6 +76,8 @@ pub fn note_issued(record: &mut Record, life: Time, now: Time) {
     let pause = if repeats == 0 { 0 } else { time::backoff(FIRST_BACKOFF, LAST_BACKOFF.min(life / 3), repeats) };
     record.issued.push(now);
     record.first_issued.get_or_insert(now);
+    record.http_failing_since.clear();
+    record.by_dns.clear();
     (record.next_order, record.order, record.failure) = (now + pause, None, None);
 }
 

@@ -2,6 +2,7 @@
 //!
 //! A CNAME at `_acme-challenge` is not followed: whoever controls it would choose where those credentials write.
 
+mod addresses;
 mod cloudflare;
 mod query;
 mod rfc2136;
@@ -17,6 +18,7 @@ use keelson_routing::published::NAMESPACE;
 use super::credentials::Credentials;
 use super::record::Txt;
 
+pub use addresses::{Address, Addresses};
 pub use cloudflare::Pace;
 
 const TTL: u32 = 60;
@@ -40,6 +42,7 @@ struct Access {
     api: Api,
     /// Those that must show a record before the ACME server validates it, each with its port. Empty for the zone's own.
     name_servers: Vec<String>,
+    skips_http: bool,
 }
 
 enum Api {
@@ -61,6 +64,11 @@ impl Provider {
 
     pub fn mistake(&self) -> Option<&str> {
         self.access.as_ref().err().map(String::as_str)
+    }
+
+    /// Returns true if the administrator has asked for DNS-01 for all hosts.
+    pub fn skips_http(&self) -> bool {
+        self.access.as_ref().is_ok_and(|access| access.skips_http)
     }
 
     /// The longest that is the name, or has it below.
@@ -87,7 +95,12 @@ impl Access {
         let name_servers = name_servers.filter(|all| all.len() <= MOST_NAME_SERVERS).ok_or_else(|| {
             secret.mistake(&format!("name-servers must have up to {MOST_NAME_SERVERS} hosts, with or without ports"))
         })?;
-        Ok(Access { api, name_servers })
+        let skips_http = match secret.get("challenge").map(str::to_ascii_lowercase).as_deref() {
+            None | Some("auto") => false,
+            Some("dns-01") => true,
+            Some(_) => return Err(secret.mistake("challenge must be auto or dns-01")),
+        };
+        Ok(Access { api, name_servers, skips_http })
     }
 }
 
@@ -118,10 +131,14 @@ impl<'a> Zone<'a> {
         let by_name = providers.iter().find(|provider| provider.name == txt.provider);
         let provider = by_name.or_else(|| Some(provider_of(providers, &txt.domain)?.0));
         let provider = provider.ok_or_else(|| format!("the Secret {NAMESPACE}/{} is gone", txt.provider))?;
+        Zone::at(provider, &txt.domain, pace).await
+    }
+
+    async fn at(provider: &'a Provider, domain: &str, pace: &'a Pace) -> Result<(Zone<'a>, &'a [String]), BoxError> {
         let access = provider.access.as_ref().map_err(String::as_str)?;
         let zone = match &access.api {
-            Api::Rfc2136(server) => Zone::Rfc2136(server.zone(&txt.domain).await?),
-            Api::Cloudflare(token) => Zone::Cloudflare(token.zone(&txt.domain, pace).await?),
+            Api::Rfc2136(server) => Zone::Rfc2136(server.zone(domain).await?),
+            Api::Cloudflare(token) => Zone::Cloudflare(token.zone(domain, pace).await?),
         };
         Ok((zone, &access.name_servers))
     }
