@@ -1,7 +1,7 @@
 //! What every pod needs of its node gets past the firewall of the node's owner: names, and the API server where it runs here.
 //!
 //! A firewall that lets nobody in, as ufw's does by default, would keep both from them. Nothing else is opened, and to nobody but
-//! pods.
+//! pods. Unused tables that a reload of the firewall has brought back are removed.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use keelson_nftables::{IpVersion, dump};
 use keelson_process::BoxError;
 
 use crate::context::{API, Context, SERVICE};
-use crate::dns;
+use crate::{dns, parts};
 
 /// Asking whether anything has changed is one short message.
 const PERIOD: Duration = Duration::from_secs(2);
@@ -30,6 +30,10 @@ pub async fn keep_open(context: Context) -> Result<(), BoxError> {
             let opened = tokio::task::spawn_blocking(move || barriers::let_through(NAME, &openings));
             if let Err(error) = opened.await? {
                 tracing::warn!(%error, "a firewall of this machine may keep pods from names and the API server");
+            }
+            let options = context.options.clone();
+            if let Err(error) = tokio::task::spawn_blocking(move || parts::remove_unused_tables(&options)).await? {
+                tracing::warn!(%error, "cannot remove unused nftables tables");
             }
             seen = Some(now);
         }

@@ -16,6 +16,8 @@ mod policies;
 mod process;
 mod released;
 mod run;
+#[cfg(test)]
+mod saved_ruleset;
 mod scraping;
 mod services;
 #[cfg(test)]

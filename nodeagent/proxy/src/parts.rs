@@ -1,6 +1,6 @@
 //! The parts of the proxy that can be left to other software. Their rules outlive the process, so they have to be removed.
 
-use keelson_nftables::{Batch, Connection, Family, Table, dump};
+use keelson_nftables::{Batch, Connection, Family, IpVersion, Table, dump};
 use keelson_process::BoxError;
 
 use crate::options::{Options, Part};
@@ -10,24 +10,43 @@ impl Part {
     /// Removes what an earlier process has left of it.
     pub async fn remove(self, options: &Options) -> Result<(), BoxError> {
         match self {
-            Part::Services => remove_tables(services::TABLE),
-            Part::NetworkPolicy => {
-                policies::pass_all(&options.runtime_dir)?;
-                policies::TABLES.into_iter().try_for_each(remove_tables)
-            }
+            Part::Services => {}
+            Part::NetworkPolicy => policies::pass_all(&options.runtime_dir)?,
             Part::Dns => {
                 for address in &options.cluster_dns {
                     dns::remove_address(*address).await?;
                 }
-                remove_tables(dns::TABLE)
             }
         }
+        self.remove_tables()
+    }
+
+    fn remove_tables(self) -> Result<(), BoxError> {
+        let names: &[&str] = match self {
+            Part::Services => &[services::TABLE],
+            Part::NetworkPolicy => &policies::TABLES,
+            Part::Dns => &[dns::TABLE],
+        };
+        names.iter().try_for_each(|name| remove_tables(name, &[Family::Ipv4, Family::Ipv6, Family::Bridge]))
     }
 }
 
-fn remove_tables(name: &'static str) -> Result<(), BoxError> {
+/// A saved ruleset can bring back the tables of a disabled part, or of an IP family that no part looks after.
+pub fn remove_unused_tables(options: &Options) -> Result<(), BoxError> {
+    for version in IpVersion::BOTH {
+        if options.pods_of(version).is_none() {
+            remove_tables(services::TABLE, &[version.family()])?;
+        }
+        if !options.cluster_dns.iter().any(|address| version.has(*address)) {
+            remove_tables(dns::TABLE, &[version.family()])?;
+        }
+    }
+    options.disable.iter().try_for_each(|part| part.remove_tables())
+}
+
+fn remove_tables(name: &'static str, families: &[Family]) -> Result<(), BoxError> {
     let mut batch = Batch::default();
-    for family in [Family::Ipv4, Family::Ipv6, Family::Bridge] {
+    for &family in families {
         // An error says that the kernel has no such family.
         if dump::tables(family).is_ok_and(|tables| tables.iter().any(|table| table == name)) {
             batch.clear_table(&Table::new(family, name));

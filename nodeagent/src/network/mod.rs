@@ -10,6 +10,7 @@ mod config;
 mod error;
 mod namespace;
 mod plugin;
+pub(crate) mod tables;
 
 use std::collections::HashSet;
 use std::net::IpAddr;

@@ -1,14 +1,15 @@
 //! Looks after what pods need of the node's nftables: that other firewalls forward for them, and that the rules of their
-//! plugins are there. Whoever reloads a firewall may flush both.
+//! plugins are there. Whoever reloads a firewall may flush both, or bring back old ones.
 
 use std::time::Duration;
 
 use ipnet::IpNet;
 use keelson_nftables::barriers::{self, Passage};
-use keelson_nftables::{Error, Family, dump};
+use keelson_nftables::dump;
 use keelson_process::BoxError;
 
 use crate::context::Context;
+use crate::network::tables;
 
 #[doc(hidden)]
 pub use crate::released::run_forwarding as run;
@@ -16,14 +17,12 @@ pub use crate::released::run_forwarding as run;
 /// Asking whether anything has changed is one short message.
 const PERIOD: Duration = Duration::from_secs(2);
 const NAME: &str = "keelson";
-/// Where cni-bridge has its rules.
-const PLUGINS: &str = "keelson-cni";
 
 /// Runs until the process stops. `pods` has the cluster's range of each family.
 pub(crate) async fn run_for(context: Context, pods: &[IpNet]) -> Result<(), BoxError> {
     let mut seen = None;
-    // So that a flush is noticed that came while the agent was away.
-    let mut had_rules = pods.len();
+    // The first round repairs what was flushed or loaded while the agent was away.
+    let (mut repaired, mut pruned_for) = (None, None);
     loop {
         let now = dump::generation().ok();
         if now.is_none() || now != seen {
@@ -32,24 +31,25 @@ pub(crate) async fn run_for(context: Context, pods: &[IpNet]) -> Result<(), BoxE
             if let Err(error) = opened.await? {
                 tracing::warn!(%error, "a firewall of this machine may keep pods from each other and the world");
             }
-            if families_with_rules(pods)? < had_rules {
+            // They are taken first, so that a reload during the repair causes another.
+            let fingerprints = Some(tables::fingerprints()?);
+            if fingerprints != repaired {
                 context.runtime.check_networks().await;
+                (repaired, pruned_for) = (fingerprints, None);
             }
-            had_rules = families_with_rules(pods)?;
             seen = now;
+        }
+        let subnets = context.runtime.pod_cidrs();
+        if pruned_for.as_ref() != Some(&subnets) {
+            let (runtime, own) = (context.runtime.clone(), subnets.clone());
+            match tokio::task::spawn_blocking(move || runtime.prune_network_tables(&own)).await? {
+                Ok(()) => pruned_for = Some(subnets),
+                Err(error) => tracing::warn!(%error, "cannot remove the rules of pods that are gone, trying again"),
+            }
         }
         tokio::select! {
             () = keelson_process::next_poll(PERIOD) => {}
             () = context.process.shutdown.begun() => return Ok(()),
         }
     }
-}
-
-fn families_with_rules(pods: &[IpNet]) -> Result<usize, Error> {
-    let mut count = 0;
-    for range in pods {
-        let family = if range.addr().is_ipv4() { Family::Ipv4 } else { Family::Ipv6 };
-        count += usize::from(dump::tables(family)?.iter().any(|table| table == PLUGINS));
-    }
-    Ok(count)
 }

@@ -13,6 +13,14 @@ impl Runtime {
         subnets.clone_into(&mut self.inner.pod_cidrs.lock());
     }
 
+    pub(crate) fn pod_cidrs(&self) -> Vec<IpNet> {
+        self.inner.pod_cidrs.lock().clone()
+    }
+
+    pub(crate) fn prune_network_tables(&self, subnets: &[IpNet]) -> Result<(), keelson_process::BoxError> {
+        self.inner.network.prune_tables(subnets)
+    }
+
     pub(super) fn primary_first(&self, mut ips: Vec<IpAddr>) -> Vec<IpAddr> {
         ips.sort_by_key(|ip| ip.is_ipv6() != self.inner.prefers_ipv6);
         ips

@@ -43,6 +43,48 @@ pub fn tables(family: Family) -> Result<Vec<String>, Error> {
     })
 }
 
+/// Changes when a saved ruleset is loaded: after a flush the table has a new handle, and without one its rules are doubled.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Fingerprint {
+    handle: u64,
+    rules: usize,
+}
+
+/// Returns `None` if there is no such table. Only the rules of `chain` count, if one is named.
+#[doc(hidden)]
+pub fn fingerprint(table: &Table, chain: Option<&str>) -> Result<Option<Fingerprint>, Error> {
+    let family = table.family.number();
+    let handles = socket::dump(GET_TABLE, family, &Attributes::default(), |message| {
+        let name = wire::attribute(message.attributes(), 1).map(wire::text)?;
+        (name == table.name).then(|| wire::attribute(message.attributes(), 4).map_or(0, wire::number))
+    });
+    let handles = match handles {
+        // The kernel lacks the whole family.
+        Err(error) if error.is(libc::EAFNOSUPPORT) || error.is(libc::EOPNOTSUPP) => return Ok(None),
+        handles => handles?,
+    };
+    let Some(&handle) = handles.first() else { return Ok(None) };
+    let rules = match chain {
+        Some(chain) => rule_user_data(family, &table.name, chain)?.len(),
+        None => rules(table)?.len(),
+    };
+    Ok(Some(Fingerprint { handle, rules }))
+}
+
+/// Returns true if one of the sets exists with another description for `nft`, as it does when `nft` itself has created it.
+/// Adding the set again does not change that description.
+#[doc(hidden)]
+pub fn describes_differently(table: &Table, sets: &[Set]) -> Result<bool, Error> {
+    let attributes = Attributes::default().text(1, &table.name);
+    let differences = socket::dump(GET_SET, table.family.number(), &attributes, |message| {
+        let name = wire::attribute(message.attributes(), 2).map(wire::text)?;
+        let set = sets.iter().find(|set| set.name == name)?;
+        Some(wire::attribute(message.attributes(), 13).unwrap_or_default() != set.user_data())
+    })?;
+    Ok(differences.contains(&true))
+}
+
 /// The names of a table's chains.
 pub fn chains(table: &Table) -> Result<Vec<String>, Error> {
     // The kernel tells those of all tables.

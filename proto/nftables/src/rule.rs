@@ -111,12 +111,19 @@ impl Rule {
 
     /// Any of these bits is set, e.g. `ct::STATE` in `ct::NEW | ct::RELATED`.
     pub fn has(self, field: Field, bits: u32) -> Rule {
-        self.load(&[field]).mask(&bits.to_ne_bytes(), &[0; 4]).compare_loaded(Comparison::NotEqual, &[0; 4], 4)
+        self.compare_bits_to_zero(field, bits, Comparison::NotEqual)
     }
 
     /// None of these bits is set.
     pub fn lacks(self, field: Field, bits: u32) -> Rule {
-        self.load(&[field]).mask(&bits.to_ne_bytes(), &[0; 4]).compare_loaded(Comparison::Equal, &[0; 4], 4)
+        self.compare_bits_to_zero(field, bits, Comparison::Equal)
+    }
+
+    /// `nft` would print a mask that is longer than its field as a number that it cannot load.
+    fn compare_bits_to_zero(self, field: Field, bits: u32, comparison: Comparison) -> Rule {
+        let length = field.length().min(4);
+        let zero = &[0; 4][..length];
+        self.load(&[field]).mask(&bits.to_ne_bytes()[..length], zero).compare_loaded(comparison, zero, length)
     }
 
     pub fn within(self, field: Field, network: IpNet) -> Rule {

@@ -140,7 +140,7 @@ impl Set {
         flags.iter().filter(|(_, set)| *set).map(|(flag, _)| flag).sum()
     }
 
-    fn user_data(&self) -> Vec<u8> {
+    pub(crate) fn user_data(&self) -> Vec<u8> {
         let mut data = Vec::new();
         // `nft` wants to know the order of a lone value's bytes.
         for (kind, types) in [(0, self.key.as_slice()), (1, self.value_types())] {

@@ -26,7 +26,7 @@ fn example(part: DataType) -> Vec<u8> {
     let meta = |key| expression(META, &number(0, key));
     match part {
         DataType::Ipv4Address => payload(12, 12),
-        DataType::Ipv6Address => payload(13, 7),
+        DataType::Ipv6Address => payload(13, 9),
         DataType::EtherAddress => payload(16, 1),
         DataType::Port => payload(11, 2),
         DataType::Protocol => meta(16),

@@ -15,7 +15,7 @@ pub const SCENARIOS: [Scenario<World>; 2] = [
 ];
 
 /// A pod on the first node that tells who it is.
-fn start(world: &World, kubectl: &Kubectl, name: &str, more: Value, container: Value) -> Result<()> {
+pub fn start(world: &World, kubectl: &Kubectl, name: &str, more: Value, container: Value) -> Result<()> {
     let mut main = json!({ "name": "main", "image": world.image("peer:1")? });
     let mut spec = json!({ "nodeName": "node-1", "imagePullSecrets": [{ "name": "pull" }] });
     for (object, more) in [(&mut main, container), (&mut spec, more)] {

@@ -38,6 +38,7 @@ mod other_plugins;
 mod pods;
 mod policies;
 mod readme;
+mod saved_ruleset;
 mod scraping;
 mod servers;
 mod services;

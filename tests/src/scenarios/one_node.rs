@@ -43,6 +43,7 @@ fn story(world: &mut World) -> Result<()> {
     in_cluster::python(world)?;
     add_ons::standard_paths(world)?;
     host_changes(world)?;
+    super::saved_ruleset::is_replaced(world)?;
     exported(world)?;
     life_cycle::down_and_up_again(world)?;
     life_cycle::purge(world)?;

@@ -27,6 +27,7 @@ pub(super) async fn keep(layout: &Layout, cluster: &Cluster) {
 async fn repair(cluster: &Cluster, found: watch::Sender<String>) {
     let (mut generation, mut foreign_rules) = (None, None);
     let (mut of_nftables, mut of_legacy) = (Vec::new(), Vec::new());
+    let mut tables = firewall::fingerprints(cluster);
     for poll in 0u64.. {
         if poll % RECHECK_POLLS == 0 && !of_nftables.is_empty() {
             (generation, foreign_rules) = (None, None);
@@ -34,7 +35,7 @@ async fn repair(cluster: &Cluster, found: watch::Sender<String>) {
         let now = dump::generation().ok();
         if now != generation {
             generation = now;
-            if let Err(error) = firewall::restore(cluster) {
+            if let Err(error) = firewall::restore(cluster, &mut tables) {
                 tracing::warn!(%error, "nodes may not reach each other and the world");
             }
             let rules = Some(firewall::foreign_rules());

@@ -95,6 +95,7 @@ mod tests {
             for _ in 0..2 {
                 write(&mut Connection::open().expect("netlink"), &servers).expect("the kernel takes them");
             }
+            crate::saved_ruleset::save();
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
             for (Ports { address, .. }, any) in servers.into_iter().zip(["0.0.0.0:0", "[::]:0"]) {
                 assert_eq!(

@@ -8,13 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use futures::TryStreamExt as _;
+use keelson_nftables::dump::{Fingerprint, fingerprint};
 use keelson_nftables::fields::{Field, icmp, ip6, meta};
 use keelson_nftables::{
     Batch, Chain, Data, DataType, Element, Error, Family, Hook, IpVersion, Rule, Set, Table, Verdict, priority,
 };
 use rtnetlink::packet_route::link::{LinkAttribute, LinkMessage};
 
-use super::kernel::exists;
 use super::policy::Direction;
 
 pub const TABLE: &str = "keelson-pod-ports";
@@ -29,6 +29,7 @@ pub type Isolated = BTreeSet<(Direction, IpAddr)>;
 pub struct BridgePorts {
     /// What the kernel holds; `None` while that is not known.
     written: Option<BTreeMap<Direction, Ports>>,
+    fingerprint: Option<Fingerprint>,
 }
 
 /// Those of this network namespace. None where the kernel has no IPv6, for there is nothing to close then.
@@ -58,6 +59,11 @@ fn port(link: LinkMessage) -> Option<(String, Vec<IpAddr>)> {
 }
 
 impl BridgePorts {
+    /// Returns false if another process has removed the table or loaded a saved one.
+    pub fn is_intact(&self) -> Result<bool, Error> {
+        Ok(fingerprint(&Table::new(Family::Bridge, TABLE), None)? == self.fingerprint)
+    }
+
     /// Blocks for as long as the kernel takes.
     pub fn write(&mut self, ports: &Ports, isolated: &Isolated) -> Result<(), Error> {
         let of = |direction| {
@@ -67,18 +73,19 @@ impl BridgePorts {
         };
         let wanted = BTreeMap::from(Direction::BOTH.map(of));
         let (table, mut batch) = (Table::new(Family::Bridge, TABLE), Batch::default());
-        let (is_there, is_needed) = (exists(&table)?, wanted.values().any(|ports| !ports.is_empty()));
-        if is_there == is_needed && self.written.as_ref() == Some(&wanted) {
+        let (found, is_needed) = (fingerprint(&table, None)?, wanted.values().any(|ports| !ports.is_empty()));
+        if found == self.fingerprint && found.is_some() == is_needed && self.written.as_ref() == Some(&wanted) {
             return Ok(());
         }
         if is_needed {
             batch.add_table(&table);
             wanted.iter().for_each(|(direction, ports)| close(&mut batch, &table, *direction, ports));
-        } else if is_there {
+        } else if found.is_some() {
             batch.delete_table(&table);
         }
         self.written = None;
         batch.commit()?;
+        self.fingerprint = fingerprint(&table, None)?;
         self.written = Some(wanted);
         Ok(())
     }

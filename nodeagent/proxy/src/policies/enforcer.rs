@@ -7,8 +7,8 @@ use k8s_openapi::api::core::v1::Namespace;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use keelson_client::informer::{Event, Informer, InformerOptions, Subscription};
 use keelson_client::{Cached, ObjectKey};
-use keelson_nftables::IpVersion;
-use keelson_process::BoxError;
+use keelson_nftables::{IpVersion, dump};
+use keelson_process::{BoxError, next_poll};
 use tokio::task::block_in_place;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -22,7 +22,9 @@ use super::policy::Policy;
 use super::ruleset::Ruleset;
 use crate::context::Context;
 
-/// How often the kernel is asked whether it has what it should: others may clear all of nftables.
+/// How often the kernel is asked whether anything in nftables has changed, which is one short message.
+const POLL: Duration = Duration::from_secs(2);
+/// How often the tables and the bridge's ports are checked in any case.
 const CHECK_EVERY: Duration = Duration::from_secs(30);
 /// How soon the kernel gets again what it refused.
 const RETRY: Duration = Duration::from_secs(1);
@@ -38,7 +40,9 @@ async fn enforce_anew(context: Context) -> Result<(), BoxError> {
     let gate = Gate::open(&context.options.runtime_dir)?;
     let kernels = IpVersion::BOTH.map(|version| Kernel::new(version, &context.options.cluster_dns));
     let (ports, isolated) = (BridgePorts::default(), Isolated::new());
-    Enforcer { context, gate, kernels, ports, isolated, are_ports_stale: true, waiting: Vec::new() }.run().await
+    Enforcer { context, gate, kernels, ports, isolated, are_ports_stale: true, waiting: Vec::new(), generation: None }
+        .run()
+        .await
 }
 
 struct Enforcer {
@@ -52,6 +56,8 @@ struct Enforcer {
     are_ports_stale: bool,
     /// Pods that start when their rules are in force.
     waiting: Vec<Request>,
+    /// The generation of nftables at the last poll.
+    generation: Option<u32>,
 }
 
 /// What is followed while there are policies.
@@ -115,6 +121,10 @@ impl Enforcer {
             tokio::select! {
                 batch = changes.batch() => if batch.is_none() { return Ok(false) },
                 () = sleep(CHECK_EVERY), if !is_clear => is_clear = self.write(Default::default()),
+                () = nftables_change(&mut self.generation), if is_clear => {
+                    is_clear = self.is_intact() || self.write(Default::default());
+                    self.close_ports().await;
+                }
             }
         }
         self.gate.ask_all()?;
@@ -149,6 +159,7 @@ impl Enforcer {
             tokio::select! {
                 ending = sources.change(&mut planner) => if let Err(ending) = ending { return ending },
                 request = self.gate.next() => self.waiting.push(request),
+                () = nftables_change(&mut self.generation) => in_force = self.is_intact() && in_force,
                 () = sleep_until(next_check) => {
                     next_check = Instant::now() + CHECK_EVERY;
                     self.are_ports_stale = true;
@@ -197,12 +208,22 @@ impl Enforcer {
     }
 
     fn is_intact(&mut self) -> bool {
+        self.are_ports_stale |= !block_in_place(|| self.ports.is_intact()).unwrap_or(true);
         let is_intact = self.kernels.iter().all(|kernel| block_in_place(|| kernel.is_intact()).unwrap_or(true));
         if !is_intact {
-            tracing::warn!("another process removed the NetworkPolicy rules, restoring them");
+            tracing::warn!("another process removed or replaced the NetworkPolicy rules, restoring them");
             self.kernels.iter_mut().for_each(Kernel::forget);
         }
         is_intact
+    }
+}
+
+/// Resolves when any table has changed since the generation `seen`.
+async fn nftables_change(seen: &mut Option<u32>) {
+    let before = *seen;
+    while *seen == before {
+        next_poll(POLL).await;
+        *seen = dump::generation().ok();
     }
 }
 

@@ -42,22 +42,27 @@ pub fn isolated(version: IpVersion, direction: Direction) -> Set {
     Set::new(format!("isolated-{}", direction.name()), &[version.address_type()]).to_verdicts()
 }
 
+/// On a bridge each rule names its IP version. `nft` would otherwise print addresses as raw bytes, and could not load them.
+pub fn new_rule(family: Family, version: IpVersion) -> Rule {
+    match family {
+        Family::Bridge => Rule::new().is(meta::PROTOCOL, version.ether_type()),
+        _ => Rule::new(),
+    }
+}
+
 pub fn write(batch: &mut Batch, table: &Table, version: IpVersion, name_servers: &[IpAddr]) {
     batch.add_table(table);
     Direction::BOTH.iter().for_each(|direction| batch.add_set(table, &isolated(version, *direction)));
     batch.add_set(table, &DROPPED.set(version));
     batch.add_chain(table, &Chain::regular(DROPPED.name));
-    let of_family = match table.family {
-        Family::Bridge => Rule::new().is(meta::PROTOCOL, version.ether_type()),
-        _ => Rule::new(),
-    };
-    for rule in [DROPPED.count(version, of_family), Rule::new().verdict(Verdict::Drop)] {
+    let begin = || new_rule(table.family, version);
+    for rule in [DROPPED.count(version, begin()), Rule::new().verdict(Verdict::Drop)] {
         batch.add_rule(table, DROPPED.name, &rule);
     }
     let (source, destination) = (version.source(), version.destination());
     let evaluated = |rule: Rule, direction, field| rule.verdict_by(&[field], &isolated(version, direction));
-    let egress = evaluated(Rule::new(), Direction::Egress, source);
-    let ingress = evaluated(Rule::new(), Direction::Ingress, destination);
+    let egress = evaluated(begin(), Direction::Egress, source);
+    let ingress = evaluated(begin(), Direction::Ingress, destination);
     if table.family == Family::Bridge {
         batch.add_set(table, &replies(version));
         let expected = [Protocol::Udp, Protocol::Sctp].map(|protocol| expect_reply(version, protocol));
@@ -104,25 +109,24 @@ fn known(version: IpVersion) -> Vec<Rule> {
 /// Few kernels follow connections on a bridge, so the packets themselves must say what they are. A TCP connection comes
 /// about by its first packet alone; who is asked by other protocols may respond for a while.
 fn known_on_bridge(version: IpVersion) -> Vec<Rule> {
+    let begin = || new_rule(Family::Bridge, version);
     let of = |protocol: i32| Rule::new().is(meta::L4PROTO, protocol as u8);
     let mut known = vec![Rule::new().is_not(meta::PROTOCOL, version.ether_type())];
     match version {
-        IpVersion::V4 => known.extend([
-            Rule::new().has(FRAGMENT, FRAGMENT_OFFSET),
-            of(libc::IPPROTO_ICMP).is_not(icmp::TYPE, ECHO_REQUEST),
-        ]),
+        IpVersion::V4 => known
+            .extend([begin().has(FRAGMENT, FRAGMENT_OFFSET), of(libc::IPPROTO_ICMP).is_not(icmp::TYPE, ECHO_REQUEST)]),
         IpVersion::V6 => known.extend([
-            Rule::new().is(ip6::NEXTHDR, libc::IPPROTO_FRAGMENT as u8).has(FRAGMENT_6, FRAGMENT_OFFSET_6),
+            begin().is(ip6::NEXTHDR, libc::IPPROTO_FRAGMENT as u8).has(FRAGMENT_6, FRAGMENT_OFFSET_6),
             of(libc::IPPROTO_ICMPV6).compare(icmp::TYPE, Comparison::Less, ECHO_REQUEST_6),
             of(libc::IPPROTO_ICMPV6).is(icmp::TYPE, ECHO_REPLY_6),
-            Rule::new().neighbor_discovery(),
+            begin().neighbor_discovery(),
         ]),
     }
     let packet = [version.source(), th::SPORT, version.destination(), th::DPORT, meta::L4PROTO];
     known.extend([
         of(libc::IPPROTO_TCP).lacks(TCP_FLAGS, SYN),
         of(libc::IPPROTO_TCP).has(TCP_FLAGS, ACK),
-        Rule::new().among(&packet, &replies(version)),
+        begin().among(&packet, &replies(version)),
     ]);
     known.into_iter().map(|rule| rule.verdict(Verdict::Accept)).collect()
 }
@@ -134,5 +138,6 @@ fn replies(version: IpVersion) -> Set {
 
 fn expect_reply(version: IpVersion, protocol: Protocol) -> Rule {
     let response = [version.destination(), th::DPORT, version.source(), th::SPORT, meta::L4PROTO];
-    Rule::new().is(meta::L4PROTO, protocol.number()).update(&replies(version), &response, &[], RESPONSE_TIMEOUT)
+    let datagram = new_rule(Family::Bridge, version).is(meta::L4PROTO, protocol.number());
+    datagram.update(&replies(version), &response, &[], RESPONSE_TIMEOUT)
 }

@@ -7,6 +7,7 @@
 use std::net::IpAddr;
 
 use imbl::ordmap::DiffItem;
+use keelson_nftables::dump::Fingerprint;
 use keelson_nftables::{Batch, Element, Error, Family, IpVersion, Table, Verdict, dump};
 
 use super::policy::Direction;
@@ -29,6 +30,7 @@ pub struct Kernel {
 struct Written {
     ruleset: Ruleset,
     tables: Vec<Table>,
+    fingerprints: Vec<Option<Fingerprint>>,
 }
 
 impl Kernel {
@@ -56,18 +58,21 @@ impl Kernel {
             }
         }
         let tables = self.write_whole(&ruleset)?;
-        self.written = Some(Written { ruleset, tables });
+        self.written = Some(Written { ruleset, tables, fingerprints: self.fingerprints()? });
         Ok(())
     }
 
-    /// Whether the tables are still there: others may clear all of nftables.
+    /// Whether the tables are still those that were written: others may clear all of nftables, or load a saved ruleset.
     pub fn is_intact(&self) -> Result<bool, Error> {
-        for table in self.written.iter().flat_map(|written| &written.tables) {
-            if !exists(table)? {
-                return Ok(false);
-            }
-        }
-        Ok(true)
+        let Some(written) = &self.written else { return Ok(true) };
+        let found = self.fingerprints()?;
+        // The tables may have been flushed even before their fingerprints were taken.
+        Ok(found == written.fingerprints && found.iter().flatten().count() == written.tables.len())
+    }
+
+    /// No difference touches the chain that is counted.
+    fn fingerprints(&self) -> Result<Vec<Option<Fingerprint>>, Error> {
+        tables_of(self.version).iter().map(|table| dump::fingerprint(table, Some(frame::DROPPED.name))).collect()
     }
 
     /// To be called when something else than this has changed the tables.
@@ -127,7 +132,7 @@ fn write_difference(batch: &mut Batch, table: &Table, version: IpVersion, old: &
             None => {}
         }
         for rule in rules {
-            batch.add_rule(table, chain, &translate::rule(version, rule));
+            batch.add_rule(table, chain, &translate::rule(table.family, version, rule));
         }
     }
 

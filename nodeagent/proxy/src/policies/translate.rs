@@ -1,9 +1,9 @@
 //! Sets and rules of the planner in the words of nftables.
 
 use keelson_nftables::fields::{Field, meta, th};
-use keelson_nftables::{DataType, IpVersion, Verdict as Outcome};
+use keelson_nftables::{DataType, Family, IpVersion, Verdict as Outcome};
 
-use super::frame::DROPPED;
+use super::frame::{DROPPED, new_rule};
 use super::ruleset::{Match, Rule, Set, Side, Verdict};
 
 pub fn set(version: IpVersion, name: &str, set: &Set) -> keelson_nftables::Set {
@@ -15,8 +15,8 @@ pub fn set(version: IpVersion, name: &str, set: &Set) -> keelson_nftables::Set {
     }
 }
 
-pub fn rule(version: IpVersion, rule: &Rule) -> keelson_nftables::Rule {
-    let matches = rule.matches.iter().fold(keelson_nftables::Rule::new(), |rule, one| matching(version, rule, one));
+pub fn rule(family: Family, version: IpVersion, rule: &Rule) -> keelson_nftables::Rule {
+    let matches = rule.matches.iter().fold(new_rule(family, version), |rule, one| matching(version, rule, one));
     matches.verdict(match &rule.verdict {
         Verdict::Accept => Outcome::Accept,
         Verdict::Drop => Outcome::goto(DROPPED.name),

@@ -8,8 +8,9 @@ mod openings;
 use ipnet::IpNet;
 use keelson_cli::{Error, Result};
 use keelson_formats::family::Family;
+use keelson_nftables::Table;
 use keelson_nftables::barriers::{self, Door, Passage};
-use keelson_nftables::dump;
+use keelson_nftables::dump::{self, Fingerprint};
 
 use crate::cluster::{Cluster, Network, OfFamily, Part};
 use commands::nft;
@@ -33,13 +34,23 @@ fn rules_name(cluster: &Cluster) -> String {
     if cluster.network == Network::Host { "keelson".to_owned() } else { cluster.bridge() }
 }
 
-/// Puts back what others flush of the machine's nftables.
-pub fn restore(cluster: &Cluster) -> Result<()> {
-    let is_there = table_families(cluster).all(|family| {
+/// Puts back what others flush of the machine's nftables, or replace by a saved ruleset. `written` is kept between calls.
+pub fn restore(cluster: &Cluster, written: &mut Option<Vec<Fingerprint>>) -> Result<()> {
+    if written.is_some() && *written == fingerprints(cluster) {
+        return open_policies(cluster);
+    }
+    write_table(cluster)?;
+    *written = fingerprints(cluster);
+    open_policies(cluster)
+}
+
+/// Returns `None` if one of the cluster's tables is missing.
+pub fn fingerprints(cluster: &Cluster) -> Option<Vec<Fingerprint>> {
+    let of_family = |family| {
         let family = if family == Family::V4 { keelson_nftables::Family::Ipv4 } else { keelson_nftables::Family::Ipv6 };
-        dump::tables(family).is_ok_and(|tables| tables.contains(&nft_table(cluster)))
-    });
-    if is_there { open_policies(cluster) } else { ensure_table(cluster) }
+        dump::fingerprint(&Table::new(family, nft_table(cluster)), None).ok()?
+    };
+    table_families(cluster).map(of_family).collect()
 }
 
 /// What has to get through: all that is forwarded for pods, and their way to the servers that they need on this machine.
@@ -130,7 +141,8 @@ pub fn remove(cluster: &Cluster) -> Result<()> {
 
 /// Makes what is missing. A firewall that stays closed is no reason not to start: [`problems`] names it.
 pub fn ensure(cluster: &Cluster) -> Result<()> {
-    ensure_table(cluster)?;
+    write_table(cluster)?;
+    open_policies(cluster)?;
     for filter in [Filter::Nftables, Filter::Legacy] {
         open(cluster, filter);
     }
@@ -141,9 +153,8 @@ pub fn ensure(cluster: &Cluster) -> Result<()> {
 ///
 /// Nodes in namespaces reach what the machine reaches, also past firewalls of others. To pods they speak under their own
 /// addresses.
-fn ensure_table(cluster: &Cluster) -> Result<()> {
-    nft(&table_families(cluster).map(|family| script(cluster, family)).collect::<String>())?;
-    open_policies(cluster)
+fn write_table(cluster: &Cluster) -> Result<()> {
+    nft(&table_families(cluster).map(|family| script(cluster, family)).collect::<String>())
 }
 
 fn table_families(cluster: &Cluster) -> impl Iterator<Item = Family> {

@@ -16,6 +16,7 @@ use super::super::bridge_ports::{self, BridgePorts};
 use super::super::planner::Planner;
 use super::super::policy::Policy;
 use super::*;
+use crate::saved_ruleset;
 use crate::twins::{self, Twins as _, in_both_families};
 
 const GATEWAY: &str = "10.9.0.1";
@@ -218,6 +219,7 @@ fn policies_hold(version: IpVersion, bridges_ask_ip: bool) {
         |pod: usize, expected| responds(&node.pods[pod], &name_server, (version.ip(GATEWAY), 53).into(), expected);
     assert!(asks(0, true) && !asks(1, false), "names are asked by egress");
     drop(name_server);
+    let saved = node.host.run(saved_ruleset::save);
 
     // A change of labels is one element.
     let mut labelled = object(2);
@@ -236,6 +238,10 @@ fn policies_hold(version: IpVersion, bridges_ask_ip: bool) {
     node.expect(["...", "X..", "X.."]);
     let kernel = &node.kernels[usize::from(version == IpVersion::V6)];
     assert!(node.host.run(|| kernel.is_intact().expect("a check")));
+    for flush in ["", "flush ruleset"] {
+        node.host.run(|| saved_ruleset::load(&format!("{flush}\n{saved}")));
+        assert!(!node.host.run(|| kernel.is_intact().expect("a check") || node.ports.is_intact().expect("a check")));
+    }
     node.host.run(|| Command::new("nft").args(["flush", "ruleset"]).status().expect("nft"));
     assert!(!node.host.run(|| kernel.is_intact().expect("a check")));
     // A difference is no use any more.

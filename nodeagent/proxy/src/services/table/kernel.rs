@@ -14,6 +14,7 @@ use crate::services::frontend::{Frontend, Route};
 
 /// Tries to remove clients of `affinity`, whose time may end in between.
 const ATTEMPTS: usize = 10;
+const MISFITS: [i32; 4] = [libc::EEXIST, libc::EINVAL, libc::EOPNOTSUPP, libc::ENFILE];
 
 /// The table of one address family.
 pub struct Kernel {
@@ -53,19 +54,36 @@ impl Kernel {
     ) -> Result<(), Error> {
         self.installed = None;
         let routes = Vec::from_iter(routes);
-        let mut write = |found: Found, mut batch: Batch| {
-            let (installed, changes) =
-                Installed::from_found(self.version() == IpVersion::V6, found, routes.iter().cloned());
-            self.layout.lay_out(&mut batch);
+        let layout = &self.layout;
+        // Without `found`, one transaction replaces the table, so that no packet finds it missing.
+        let mut write = |found: Option<Found>, clients: Vec<Element>| {
+            let mut batch = Batch::default();
+            if found.is_none() {
+                batch.clear_table(&layout.table);
+            }
+            let (installed, changes) = Installed::from_found(
+                self.version() == IpVersion::V6,
+                found.unwrap_or_default(),
+                routes.iter().cloned(),
+            );
+            layout.lay_out(&mut batch);
+            batch.add_elements(&layout.table, &layout.affinity, clients);
             self.write(connection, &changes, batch).map(|()| installed)
         };
-        let installed = match write(self.read()?, Batch::default()) {
-            // Another version laid the table out otherwise. One transaction replaces it, so that no packet finds it missing.
-            Err(error) if error.is(libc::EEXIST) || error.is(libc::EINVAL) || error.is(libc::EOPNOTSUPP) => {
+        let written = if dump::describes_differently(&layout.table, &layout.sets)? {
+            tracing::info!("replacing the table of a saved ruleset or of another version");
+            let mut clients = dump::elements(&layout.table, &layout.affinity)?;
+            // Some versions of `nft` load the rules without their timeouts, and those clients would never be forgotten.
+            clients.retain(|client| client.timeout.is_some_and(|timeout| !timeout.is_zero()));
+            write(None, clients)
+        } else {
+            write(Some(self.read()?), Vec::new())
+        };
+        let installed = match written {
+            // Another version laid the table out otherwise, or the clients do not fit into it.
+            Err(error) if MISFITS.iter().any(|number| error.is(*number)) => {
                 tracing::info!(%error, "replacing the table of another version");
-                let mut batch = Batch::default();
-                batch.clear_table(&self.layout.table);
-                write(Found::default(), batch)?
+                write(None, Vec::new())?
             }
             written => written?,
         };

@@ -35,6 +35,8 @@ pub const NAME: &str = "keelson-services";
 const MASQUERADE: u32 = 0x4000;
 /// Clients that are remembered at most; past that, new ones go anywhere.
 const CLIENTS: u32 = 1 << 17;
+/// `ct protocol`. With `meta l4proto` in the key of a set of ranges, nft 1.0.6 builds a rule that the kernel rejects.
+const CONNECTION_PROTOCOL: Field = Field::Connection { key: 10, length: 1, direction: None };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Map {
@@ -67,7 +69,7 @@ pub struct Layout {
     pub version: IpVersion,
     pub table: Table,
     pub affinity: Set,
-    sets: Vec<Set>,
+    pub sets: Vec<Set>,
     /// Addresses of the cluster's pods, if it has any of this family.
     pods: Option<IpNet>,
     /// Where Services have their addresses. What is for none of them goes nowhere.
@@ -166,7 +168,8 @@ impl Layout {
 
     fn guard(&self) -> Rule {
         let guarded = Rule::new().among(&self.frontend(), self.set(Map::Guarded));
-        guarded.not_among(&self.client_and_frontend(), self.set(Map::Allowed)).verdict(Verdict::Drop)
+        let key = [self.version.source(), self.version.destination(), CONNECTION_PROTOCOL, th::DPORT];
+        guarded.not_among(&key, self.set(Map::Allowed)).verdict(Verdict::Drop)
     }
 
     fn prerouting(&self) -> Vec<Rule> {
@@ -219,9 +222,8 @@ impl Layout {
             self.version.destination(),
             th::DPORT,
         ];
-        // A rule for each protocol, since `nft` knows no port of a connection without.
         let rule = |protocol: Protocol| {
-            let new = Rule::new().is(meta::L4PROTO, protocol.number()).has(ct::STATE, ct::NEW);
+            let new = with_ports(protocol).has(ct::STATE, ct::NEW);
             new.has(ct::STATUS, ct::DNAT).verdict_by(&key, self.set(Map::Sticky))
         };
         Protocol::ALL.map(rule).to_vec()
@@ -263,14 +265,17 @@ impl Layout {
                 ];
                 let endpoint = [self.version.destination(), th::DPORT];
                 let time = Duration::from_secs(seconds.into());
-                let rule = |protocol: Protocol| {
-                    let rule = Rule::new().is(meta::L4PROTO, protocol.number());
-                    rule.update(&self.affinity, &client, &endpoint, time)
-                };
+                let rule = |protocol: Protocol| with_ports(protocol).update(&self.affinity, &client, &endpoint, time);
                 Protocol::ALL.map(rule).to_vec()
             }
         }
     }
+}
+
+/// `nft` loads `ct original proto-dst` only after a match of the protocol, but does not print a match that a later port implies.
+/// It does print this comparison, which holds for every endpoint.
+fn with_ports(protocol: Protocol) -> Rule {
+    Rule::new().is(meta::L4PROTO, protocol.number()).is_not(th::DPORT, 0_u16)
 }
 
 fn enter() -> Rule {

@@ -6,7 +6,10 @@ use std::net::{SocketAddr, TcpStream, UdpSocket};
 use std::process::Command;
 use std::time::Duration;
 
+use keelson_nftables::dump;
+
 use super::*;
+use crate::saved_ruleset;
 use crate::services::frontend::Target;
 use crate::twins::{Twins as _, in_both_families};
 
@@ -228,6 +231,45 @@ fn a_restart_loses_no_connection_and_a_flush_is_repaired(ip: IpVersion) {
     assert_eq!(network.b.run(move || connect(ip, WEB)).expect("a response"), "a answers 10.244.0.6");
 }
 
+fn a_saved_ruleset_loads_and_is_replaced(ip: IpVersion) {
+    let network = Network::new(false);
+    // nft 1.0.6 aborts on any rule that updates a map whose key has two IPv6 addresses.
+    let web = Route { affinity: (ip == IpVersion::V4).then_some(600), ..route(pods(ip, &[5, 6])) };
+    let sources = Some([ip.network("172.30.0.0/24")].into());
+    let exposed = Route { outside: Some(pods(ip, &[6])), sources, cluster_ip: false, ..web.clone() };
+    drop(serve(ip, &network, &[(WEB, web), (NODE_PORT, exposed), ("10.96.0.2:80", route(Target::Refuse))]));
+    network.b.run(move || connect(ip, WEB)).expect("a response");
+    network.b.run(move || connect(ip, "10.96.0.2:80")).expect_err("refused");
+    let saved = network.node.run(saved_ruleset::save);
+    assert!(saved.contains("expires"), "no set has a live element: {saved}");
+
+    let saved = saved.replace("chain leaving", "chain obsolete");
+    network.node.run(move || saved_ruleset::load(&format!("flush ruleset\n{saved}")));
+    drop(serve(ip, &network, &[(WEB, route(pods(ip, &[5])))]));
+    let listed = network.node.run(saved_ruleset::list);
+    assert!(["obsolete", "30080", "pick-2"].iter().all(|stale| !listed.contains(stale)), "{listed}");
+    assert_eq!(network.b.run(move || connect(ip, WEB)).expect("a response"), "a answers 10.244.0.6");
+}
+
+#[test]
+fn a_restart_keeps_the_table_and_a_replacement_keeps_the_clients() {
+    let (network, ip) = (Network::new(true), IpVersion::V4);
+    let routes = [(WEB, Route { affinity: Some(600), ..route(pods(ip, &[5, 6])) })];
+    let restart = || {
+        drop(serve(ip, &network, &routes));
+        network.node.run(move || {
+            let Layout { table, affinity, .. } = Layout::new(ip, None);
+            (dump::fingerprint(&table, None).expect("read"), dump::elements(&table, &affinity).expect("read"))
+        })
+    };
+    let (first, _) = restart();
+    network.b.run(move || connect(ip, WEB)).expect("a response");
+    let (second, clients) = restart();
+    assert_eq!((second, clients.len()), (first, 1));
+    network.node.run(|| saved_ruleset::load(&format!("flush ruleset\n{}", saved_ruleset::list())));
+    assert_eq!(restart().1, clients);
+}
+
 /// That had the priority of host ports, and of two such chains the later one goes first.
 #[test]
 fn the_table_of_an_earlier_release_is_replaced_at_once_and_goes_before_host_ports() {
@@ -270,4 +312,5 @@ in_both_families!(
     a_client_of_udp_leaves_an_endpoint_that_is_gone,
     who_tries_to_reach_an_endpoint_that_is_gone_is_sent_elsewhere,
     a_restart_loses_no_connection_and_a_flush_is_repaired,
+    a_saved_ruleset_loads_and_is_replaced,
 );
