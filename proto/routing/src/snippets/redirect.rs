@@ -39,7 +39,9 @@ impl ConditionalRedirect {
     }
 
     pub fn applies(&self, variables: &Variables<'_>) -> bool {
-        self.variable.expand(variables).is_some_and(|value| value == self.value) == self.is_equal
+        // Only X-Forwarded-Proto can be empty. Without the load balancer that the snippet expects, HTTPS would be redirected for ever.
+        let value = self.variable.expand(variables).filter(|value| !value.is_empty());
+        (value.as_deref().unwrap_or(if variables.https { "https" } else { "http" }) == self.value) == self.is_equal
     }
 }
 

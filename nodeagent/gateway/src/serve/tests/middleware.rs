@@ -87,6 +87,15 @@ async fn with_satisfy_any_an_address_stands_in_for_a_sign_on_and_forges_nothing(
 }
 
 #[tokio::test]
+async fn a_snippet_redirects_by_scheme_with_or_without_a_load_balancer() {
+    let snippet = "if ($http_x_forwarded_proto != 'https') { return 301 https://$host$request_uri; }";
+    let site = Site::with(json!({ "nginx/server-snippet": snippet })).await;
+    assert_eq!(site.send("GET /a?b", &[]).await.header("location"), Some("https://app.test/a?b"));
+    assert_eq!(site.send("GET /", &[("x-forwarded-proto", "https")]).await.status, 200);
+    assert_eq!(exchange(site.secure().await, request("GET /", &[])).await.status, 200);
+}
+
+#[tokio::test]
 async fn limits_hold_for_each_client_of_an_ingress() {
     for (exempt, expected) in [("192.0.2.0/24", [200, 200, 200, 503]), ("127.0.0.1", [200; 4])] {
         let limits =

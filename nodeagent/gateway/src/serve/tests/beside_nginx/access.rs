@@ -108,10 +108,13 @@ async fn compare(certificates: &Certificates, random: &mut StdRng, tally: &mut T
                 }
                 exchange(stream, request(&line, &headers)).await
             };
-            let [got, theirs] = [send(site.address(tls)).await, send(if tls { https } else { http }).await];
+            let got = send(site.address(tls)).await;
             *tally.statuses.entry(got.status.as_u16()).or_default() += 1;
-            let [ours, expected] = [&got, &theirs].map(outcome);
-            if ours != expected && !String::from_utf8_lossy(&got.body).contains(failure::MISCONFIGURED.1) {
+            if String::from_utf8_lossy(&got.body).contains(failure::MISCONFIGURED.1) {
+                continue;
+            }
+            let [ours, expected] = [&got, &send(if tls { https } else { http }).await].map(outcome);
+            if ours != expected {
                 tally.differences.push(format!(
                     "{line}, TLS {tls}, {client:?}, {headers:?}\n  ours  {ours}\n  nginx {expected}\n  {host:?}"
                 ));
