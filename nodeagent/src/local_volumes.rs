@@ -2,6 +2,7 @@
 //! of deleted ones. A directory that no volume names is left alone: the cluster may have been restored from an older backup.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
 use k8s_openapi::api::core::v1::PersistentVolume;
@@ -9,13 +10,15 @@ use keelson_client::informer::{Informer, InformerOptions};
 use keelson_client::{Patch, reference};
 use keelson_objects::storage::damage::{DATA_LOST, DATA_PRESENT};
 use keelson_objects::storage::directories::{FINALIZER, NODE};
+use keelson_objects::storage::kept::KEEP_DELETED;
 use keelson_process::BoxError;
 use serde_json::json;
 
 use crate::context::Context;
+use crate::machine::pressure::{Readings, Thresholds};
 use crate::untrusted::blocking_within;
 use crate::volumes::directories::Directories;
-use crate::volumes::provision;
+use crate::volumes::{provision, room};
 
 /// What could not be removed, or was in use, is tried again after this.
 const AGAIN: Duration = Duration::from_secs(5);
@@ -25,7 +28,7 @@ const CHECK: Duration = Duration::from_secs(60);
 const REPEAT_EVENT: Duration = Duration::from_secs(1800);
 
 /// Runs until the process stops.
-pub async fn run(context: Context, directories: Directories) -> Result<(), BoxError> {
+pub async fn run(context: Context, directories: Directories, thresholds: Thresholds) -> Result<(), BoxError> {
     let own = InformerOptions::default().labels(format!("{NODE}={}", context.node.name));
     let volumes = Informer::<PersistentVolume>::start(&context.client, own, &context.process.shutdown);
     let mut changes = volumes.subscribe();
@@ -52,6 +55,8 @@ pub async fn run(context: Context, directories: Directories) -> Result<(), BoxEr
                 }
             }
         }
+        let released = room::released(all.iter().filter(|volume| directories.keeps(volume)));
+        context.provision.reclaimable.set_count(released.len());
         let again = async {
             match is_done {
                 true if all.is_empty() => std::future::pending().await,
@@ -62,9 +67,41 @@ pub async fn run(context: Context, directories: Directories) -> Result<(), BoxEr
         tokio::select! {
             batch = changes.batch() => if batch.is_none() { return Ok(()) },
             () = again => {}
+            never = watch_room(&context, &directories, &thresholds, &released) => match never {},
             () = context.provision.missed.notified() => {}
             () = context.process.shutdown.begun() => return Ok(()),
         }
+    }
+}
+
+/// Watches the disk for as long as it has a volume that is only kept.
+async fn watch_room(
+    context: &Context,
+    directories: &Directories,
+    thresholds: &Thresholds,
+    released: &[&PersistentVolume],
+) -> Infallible {
+    let Some(oldest) = room::next_to_go(released, jiff::Timestamp::now()) else { return std::future::pending().await };
+    loop {
+        let folder = directories.folder();
+        let disk =
+            blocking_within("the disk of the volumes", AGAIN, move || Readings::of_disk(&folder)).await.flatten();
+        if disk.is_ok_and(|disk| room::is_short(disk, thresholds)) {
+            end_period(context, oldest).await;
+        }
+        tokio::time::sleep(AGAIN).await;
+    }
+}
+
+/// The event comes first, because the change of the volume ends this future.
+async fn end_period(context: &Context, volume: &PersistentVolume) {
+    let message = "The data of the deleted claim is erased early, because its disk is short of room";
+    context.recorder.warning(&reference(volume), "ErasedForRoom", message);
+    let metadata = json!({"resourceVersion": volume.metadata.resource_version, "annotations": {KEEP_DELETED: "0"}});
+    let (name, patch) =
+        (volume.metadata.name.as_deref().unwrap_or_default(), Patch::Merge(json!({"metadata": metadata})));
+    if let Err(error) = context.client.all::<PersistentVolume>().patch(name, &patch).await {
+        tracing::warn!(volume = name, %error, "cannot end the period of a kept volume, trying again");
     }
 }
 

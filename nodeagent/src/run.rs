@@ -231,7 +231,8 @@ pub(crate) async fn run(mut options: Options, process: Process) -> Result<(), Er
         "pod-network",
         watch::run_for(context.clone(), nodes.clone(), network.clone(), &pod_ranges, changed.clone())
     );
-    let directories_task = supervised!("volume-removal", local_volumes::run(context.clone(), directories.clone()));
+    let directories_task =
+        supervised!("volume-removal", local_volumes::run(context.clone(), directories.clone(), thresholds));
     let part = |part| move |source| Error::Part { part, source };
     tokio::try_join!(
         async { supervised!("heartbeat", heartbeat.keep()).await.map_err(part("the heartbeat")) },

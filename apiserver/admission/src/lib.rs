@@ -49,6 +49,7 @@ mod service_account;
 mod storage_object_in_use_protection;
 mod taint_nodes_by_condition;
 mod tolerations;
+mod undeleted_claim;
 mod validating_admission_policy;
 mod validating_admission_webhook;
 mod webhooks;

@@ -19,7 +19,8 @@ use super::{
     pod_topology_labels::PodTopologyLabels, priority::Priority, resource_quota::ResourceQuota,
     role_escalation::RoleEscalation, runtime_class::RuntimeClass, service_account::ServiceAccount,
     storage_object_in_use_protection::StorageObjectInUseProtection, taint_nodes_by_condition::TaintNodesByCondition,
-    validating_admission_policy::ValidatingAdmissionPolicy, validating_admission_webhook::ValidatingAdmissionWebhook,
+    undeleted_claim::UndeletedClaim, validating_admission_policy::ValidatingAdmissionPolicy,
+    validating_admission_webhook::ValidatingAdmissionWebhook,
 };
 use crate::pipeline::Plugin;
 
@@ -27,7 +28,7 @@ use crate::pipeline::Plugin;
 pub(super) enum Runs {
     ByDefault,
     IfEnabled,
-    /// Upstream does this outside of admission, so no flag can name it.
+    /// Upstream has no such plugin, so no flag can name it.
     Always,
 }
 
@@ -60,6 +61,7 @@ pub(super) const PLUGINS: &[(&str, Runs, Build)] = &[
     ("EventRateLimit", IfEnabled, Configured(|given| Ok(Arc::new(EventRateLimit::new(given)?)))),
     ("ExtendedResourceToleration", IfEnabled, Plain(|| Arc::new(ExtendedResourceToleration))),
     ("DefaultStorageClass", ByDefault, Plain(|| Arc::new(DefaultStorageClass))),
+    ("UndeletedClaim", Always, Plain(|| Arc::new(UndeletedClaim))),
     ("StorageObjectInUseProtection", ByDefault, Plain(|| Arc::new(StorageObjectInUseProtection))),
     ("OwnerReferencesPermissionEnforcement", IfEnabled, Plain(|| Arc::new(OwnerReferencesPermissionEnforcement))),
     ("PersistentVolumeClaimResize", ByDefault, Plain(|| Arc::new(PersistentVolumeClaimResize))),

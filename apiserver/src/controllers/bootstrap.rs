@@ -6,7 +6,7 @@ use std::{net::IpAddr, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use keelson_objects::status::StatusError;
-use keelson_objects::storage::{DEFAULT_CLASS, directories};
+use keelson_objects::storage::{DEFAULT_CLASS, directories, kept};
 use serde_json::{Value, json};
 
 use crate::{
@@ -45,7 +45,7 @@ async fn begin(pipeline: &Arc<Pipeline>) {
 
 fn storage_class() -> Value {
     json!({
-        "metadata": { "name": directories::CLASS, "annotations": { DEFAULT_CLASS: "true" } },
+        "metadata": { "name": directories::CLASS, "annotations": { DEFAULT_CLASS: "true", kept::KEEP_DELETED: "24h" } },
         "provisioner": directories::PROVISIONER,
         "reclaimPolicy": "Delete",
         "volumeBindingMode": "WaitForFirstConsumer",

@@ -129,6 +129,9 @@ impl Evictor {
             if source == Source::Logs || !sources(self.evaluate(&survey)).any(|left| left == source) {
                 return Ok(());
             }
+            if files.volumes && self.context.provision.reclaimable.is_worth_waiting(Instant::now()) {
+                return Ok(());
+            }
         }
         self.evict_one(&finding, files, grace).await
     }

@@ -16,6 +16,7 @@ mod nfs;
 pub mod ownership;
 pub mod payload;
 pub(crate) mod provision;
+pub(crate) mod room;
 pub mod sub_paths;
 mod tmpfs;
 pub mod tokens;

@@ -16,6 +16,7 @@ use serde_json::json;
 use tokio::sync::{Notify, watch};
 
 use super::directories::Directories;
+use super::room::Reclaimable;
 use crate::untrusted::{FILE_SYSTEM_TIMEOUT, blocking_within};
 
 /// How long ago an earlier release's provisioner may have created a volume that counts as new.
@@ -39,6 +40,7 @@ pub struct Provision {
     known: watch::Sender<Option<HashSet<String>>>,
     /// A pod has missed a directory.
     pub missed: Notify,
+    pub reclaimable: Reclaimable,
 }
 
 impl Provision {

@@ -67,4 +67,6 @@ pub mod damage {
 }
 
 #[doc(hidden)]
+pub mod kept;
+#[doc(hidden)]
 pub mod loss;

@@ -49,10 +49,12 @@ fn new_cluster(world: &World) -> Result<()> {
     let served = eventually("web-1 serves", || kubectl.run("exec web-1 -- wget -q -O - http://127.0.0.1/"))?;
     assert_eq!((served.trim(), kubectl.run(node)?), ("web-1", before));
 
-    // A claim in use stays until its pod is gone; then the volume goes, and its directory with it.
+    // A claim in use stays until its pod is gone; if it wants nothing kept, the volume then goes with its directory.
     let volume = kubectl.get(&format!("persistentvolume {}", volumes[1]))?;
     let directory = PathBuf::from(volume["spec"]["local"]["path"].as_str().ok_or("the volume is a directory")?);
     assert!(directory.join("index.html").exists(), "{volume}");
+    kubectl.run("annotate persistentvolumeclaim www-web-1 keelson.dev/keep-deleted=0")?;
+    kubectl.run(&format!(r"wait persistentvolume/{} --for=jsonpath={{.metadata.annotations.keelson\.dev/keep-deleted}}=0s --timeout=120s", volumes[1]))?;
     kubectl.run("delete persistentvolumeclaim www-web-1 --wait=false")?;
     let listed = kubectl.run("get persistentvolumeclaim www-web-1")?;
     assert!(listed.contains("Terminating"), "{listed}");

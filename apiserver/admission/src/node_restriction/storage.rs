@@ -1,5 +1,7 @@
-//! What an agent may write about storage: how far a claim's expansion has come, and that a volume's directory is there or gone.
+//! What an agent may write about storage: how far a claim's expansion has come, and that a volume's directory is there, is gone, or
+//! must make room.
 
+use keelson_objects::storage::kept::KEEP_DELETED;
 use keelson_objects::{meta, storage::directories};
 use serde_json::{Value, json};
 
@@ -37,22 +39,23 @@ pub(super) fn check_volume(volume: &Value, old: &Value, node: &str) -> Result<()
     {
         return Ok(());
     }
-    if only_confirms_directory(volume, old) {
+    let is_released = old.sub("status").text("phase") == "Released";
+    if only_annotates(volume, old, directories::CREATE, "false")
+        || (is_released && only_annotates(volume, old, KEEP_DELETED, "0"))
+    {
         return Ok(());
     }
     let (finalizer, annotation) = (directories::FINALIZER, directories::CREATE);
     Err(format!(
-        "node {node:?} can only remove the finalizer {finalizer:?} of a deleted volume, or set {annotation:?} to false"
+        "node {node:?} can only remove the finalizer {finalizer:?} of a deleted volume, set {annotation:?} to false, or set \
+         {KEEP_DELETED:?} of a released volume to 0"
     ))
 }
 
-fn only_confirms_directory(volume: &Value, old: &Value) -> bool {
-    let mut confirmed = old.clone();
-    keelson_objects::patch::merge_patch(
-        &mut confirmed,
-        &json!({"metadata": {"annotations": {directories::CREATE: "false"}}}),
-    );
-    is_unchanged(volume, &confirmed)
+fn only_annotates(volume: &Value, old: &Value, key: &str, value: &str) -> bool {
+    let mut annotated = old.clone();
+    keelson_objects::patch::merge_patch(&mut annotated, &json!({"metadata": {"annotations": {key: value}}}));
+    is_unchanged(volume, &annotated)
         && meta::finalizers(volume).eq(meta::finalizers(old))
         && same(volume.sub("status"), old.sub("status"))
 }
@@ -74,6 +77,7 @@ mod tests {
         for (annotations, is_allowed) in [
             (json!({directories::CREATE: "false"}), true),
             (json!({directories::CREATE: "true"}), false),
+            (json!({KEEP_DELETED: "0"}), false),
             (json!({directories::CREATE: "false", "other": "x"}), false),
         ] {
             let mut annotated = living.clone();

@@ -4,6 +4,7 @@ use std::collections::HashSet;
 
 use keelson_objects::meta;
 use keelson_objects::status::StatusError;
+use keelson_objects::storage::kept;
 use keelson_objects::storage::loss;
 use keelson_questions::controllers::Question;
 use serde_json::{Value, json};
@@ -314,10 +315,13 @@ fn report_volume(world: &mut World, claim: &Value) {
                 volume.at(&["spec", "capacity"]).text("storage"),
             );
             let r#type = if policy == "Retain" { Type::Stays } else { Type::DataLost };
+            let period = meta::annotation(&volume, kept::KEEP_DELETED).filter(|_| kept::is_kept(&volume));
+            let later =
+                period.map(|it| format!("; keelson undelete brings it back for up to {it}")).unwrap_or_default();
             world.report(Effect::of(
                 r#type,
                 &volume,
-                format!("{size} of {}, with the reclaim policy {policy}", Ref::of(claim)),
+                format!("{size} of {}, with the reclaim policy {policy}{later}", Ref::of(claim)),
             ));
         }
         Lookup::Hidden => world.report(Effect::of(

@@ -96,8 +96,8 @@ pub fn volume(
 pub enum Step {
     /// Its directory goes before it does, or stays: the finalizers that say so.
     Finalizers(Vec<String>),
-    /// Nobody has it any more.
-    Delete,
+    /// Its claim is gone, and its data is not to stay for good.
+    Reclaim,
     Nothing,
 }
 
@@ -123,7 +123,7 @@ pub fn upkeep(volume: &PersistentVolume) -> Step {
     }
     let phase = volume.status.as_ref().and_then(|status| status.phase.as_deref());
     match phase {
-        Some("Released") if is_deleted_with_claim && !is_leaving => Step::Delete,
+        Some("Released") if is_deleted_with_claim && !is_leaving => Step::Reclaim,
         _ => Step::Nothing,
     }
 }
@@ -172,7 +172,7 @@ mod tests {
             upkeep(&object(volume))
         };
         assert_eq!(step("Delete", "Bound", json!([FINALIZER])), Step::Nothing);
-        assert_eq!(step("Delete", "Released", json!([FINALIZER])), Step::Delete);
+        assert_eq!(step("Delete", "Released", json!([FINALIZER])), Step::Reclaim);
         assert_eq!(step("Retain", "Released", json!([])), Step::Nothing);
         assert_eq!(step("Retain", "Bound", json!(["x", FINALIZER])), Step::Finalizers(vec!["x".to_owned()]));
         assert_eq!(step("Delete", "Bound", json!([])), Step::Finalizers(vec![FINALIZER.to_owned()]));

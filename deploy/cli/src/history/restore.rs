@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use keelson_formats::terminal::quoted;
 use keelson_objects::meta;
+use keelson_objects::storage::kept::{UNDELETED_FROM, is_kept};
 use reqwest::{Method, StatusCode};
 use serde_json::Value;
 
@@ -93,9 +94,8 @@ impl Restorer<'_> {
     ) -> Result<(Outcome, Option<Value>)> {
         let (mut object, is_dry_run) = (earlier.clone(), self.writer.is_dry_run);
         notes.splice(..0, revive::as_new(named, &mut object));
-        if named.is("", "persistentvolumeclaims") {
-            notes.push(self.rebind(&mut object).await?);
-        }
+        let volume =
+            if named.is("", "persistentvolumeclaims") { Some(self.ask_for_volume(&mut object).await?) } else { None };
         let result = if is_dry_run { "would be created" } else { "created" };
         let mut outcome = Outcome { named: named.clone(), kind: meta::kind(earlier).to_owned(), result, notes };
         // A quota or a policy may refuse the request before the server sees that the name is taken.
@@ -115,6 +115,11 @@ impl Restorer<'_> {
                 Err(_) => return Ok((Outcome { result: "failed", notes: vec![error.to_string()], ..outcome }, None)),
             },
         };
+        if let Some((volume, created)) = volume.as_ref().zip(written.as_ref()) {
+            // In a dry run without its namespace, the server has not been able to tell.
+            let is_given = created["spec"]["volumeName"].is_string() && (created != earlier || is_kept(volume));
+            outcome.notes.push(about_data(volume, is_given));
+        }
         let uid = written.as_ref().or(present.as_ref()).map(meta::uid).filter(|uid| !uid.is_empty());
         self.uids.extend(uid.map(|uid| (meta::uid(earlier).to_owned(), uid.to_owned())));
         let Some(present) = present else { return Ok((outcome, written.filter(|_| !is_dry_run))) };
@@ -191,23 +196,37 @@ impl Restorer<'_> {
         Ok(())
     }
 
-    /// A claim keeps its volume if that was retained. Returns what the user has to know.
-    async fn rebind(&self, claim: &mut Value) -> Result<String> {
-        let name = claim["spec"]["volumeName"].as_str().unwrap_or_default().to_owned();
-        let volume = Named { resource: "persistentvolumes".into(), name: name.clone(), ..Named::default() };
-        let found =
-            if name.is_empty() { None } else { volume.send(self.remote, Method::GET, claim, self.writer).await?.ok() };
-        let is_retained = |it: &Value| {
-            meta::deletion_timestamp(it).is_none() && it["spec"]["persistentVolumeReclaimPolicy"] == "Retain"
+    /// A claim keeps naming a retained volume. For any other, the API server decides. Returns the volume, or null if it cannot be read.
+    async fn ask_for_volume(&self, claim: &mut Value) -> Result<Value> {
+        let Some(name) = claim["spec"]["volumeName"].as_str().filter(|name| !name.is_empty()).map(str::to_owned) else {
+            return Ok(Value::Null);
         };
-        if found.as_ref().is_some_and(is_retained) {
-            let patch = r#"'{"spec":{"claimRef":{"uid":null,"resourceVersion":null}}}'"#;
-            let name = quoted(name);
-            return Ok(format!("its volume still has the data. To bind it again: kubectl patch pv {name} -p {patch}"));
-        }
-        if let Some(spec) = claim["spec"].as_object_mut() {
+        let named = Named { resource: "persistentvolumes".into(), name: name.clone(), ..Named::default() };
+        let volume = named.send(self.remote, Method::GET, claim, self.writer).await?.unwrap_or_default();
+        if let Some(spec) = claim["spec"].as_object_mut().filter(|_| !is_retained(&volume)) {
             spec.shift_remove("volumeName");
+            claim["metadata"]["annotations"][UNDELETED_FROM] = name.into();
         }
-        Ok("the data of its volume does not come back: it gets a new, empty volume".to_owned())
+        Ok(volume)
+    }
+}
+
+fn is_retained(volume: &Value) -> bool {
+    meta::deletion_timestamp(volume).is_none() && volume["spec"]["persistentVolumeReclaimPolicy"] == "Retain"
+}
+
+/// `is_given` says that the new claim names the volume.
+fn about_data(volume: &Value, is_given: bool) -> String {
+    let (name, patch) = (quoted(meta::name(volume)), r#"'{"spec":{"claimRef":{"uid":null,"resourceVersion":null}}}'"#);
+    let empty = "the data of its volume does not come back: it gets a new, empty volume";
+    match is_given {
+        _ if is_retained(volume) => {
+            format!("its volume still has the data. To bind it again: kubectl patch pv {name} -p {patch}")
+        }
+        true => "it gets its volume back, with the data".to_owned(),
+        false if is_kept(volume) => {
+            format!("{empty}. The volume {name} is kept for the earlier namespace; see docs/storage.md")
+        }
+        false => empty.to_owned(),
     }
 }

@@ -3,10 +3,10 @@
 use std::collections::HashSet;
 
 use keelson_objects::meta;
+use keelson_objects::storage::kept::UNDELETED_FROM;
 use serde_json::Value;
 
 use super::named::Named;
-use super::tenancy::CONTINUES;
 
 /// What the server sets, and refuses or ignores in a new object.
 const SERVERS_OWN: [&str; 7] = [
@@ -48,7 +48,7 @@ fn remove(object: &mut Value, parent: &str, fields: &[&str]) {
 /// Makes it a new object. Returns what does not come back with it.
 pub fn as_new(named: &Named, object: &mut Value) -> Vec<String> {
     if named.is("", "namespaces") {
-        object["metadata"]["annotations"][CONTINUES] = meta::uid(object).into();
+        object["metadata"]["annotations"][UNDELETED_FROM] = meta::uid(object).into();
     }
     remove(object, "", &["status"]);
     remove(object, "/metadata", &SERVERS_OWN);
@@ -110,7 +110,7 @@ pub fn as_update(named: &Named, mut earlier: Value, present: &Value) -> Value {
     keep("", &["status"]);
     match (named.group.as_str(), named.resource.as_str()) {
         ("", "pods") => keep("/spec", &["nodeName", "ephemeralContainers"]),
-        ("", "namespaces") => keep("/metadata/annotations", &[CONTINUES]),
+        ("", "namespaces") => keep("/metadata/annotations", &[UNDELETED_FROM]),
         ("", "nodes") => keep("/spec", &["podCIDR", "podCIDRs", "providerID"]),
         ("", "persistentvolumeclaims") => keep("/spec", &["volumeName"]),
         ("", "persistentvolumes") => keep("/spec", &["claimRef"]),

@@ -3,14 +3,12 @@
 use std::collections::HashMap;
 
 use keelson_objects::meta;
+use keelson_objects::storage::kept::UNDELETED_FROM;
 use reqwest::StatusCode;
 use serde_json::Value;
 
 use crate::error::{Error, Result};
 use crate::remote::{self, Remote};
-
-/// On a Namespace that `undelete` or `revert` has created: the UID of the one that it continues.
-pub const CONTINUES: &str = "keelson.dev/undeleted-from";
 
 #[derive(clap::Args)]
 #[group(id = "tenancy")]
@@ -85,5 +83,5 @@ pub fn reason(namespace: &str) -> String {
 }
 
 fn continues(present: &Value, earlier: &Value) -> bool {
-    meta::uid(present) == meta::uid(earlier) || meta::annotation(present, CONTINUES) == Some(meta::uid(earlier))
+    meta::uid(present) == meta::uid(earlier) || meta::annotation(present, UNDELETED_FROM) == Some(meta::uid(earlier))
 }

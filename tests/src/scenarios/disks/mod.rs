@@ -2,6 +2,7 @@
 
 mod claims;
 mod damage;
+mod deleted_claims;
 mod moves;
 mod power_cuts;
 mod volumes;
@@ -20,12 +21,13 @@ use crate::harness::{
     kept_logs, self_checking,
 };
 
-pub const SCENARIOS: [Scenario<World>; 5] = [
+pub const SCENARIOS: [Scenario<World>; 6] = [
     Scenario::apart("disks-power-cuts", || power_cuts::a_few(0)),
     Scenario::apart("disks-power-cuts-on-xfs", || power_cuts::a_few(1)).slow(),
     Scenario::apart("disks-damaged-files", damage::a_few),
     Scenario::apart("disks-moved-data", moves::copied_unmounted_and_deleted),
     Scenario::apart("disks-lost-volumes", volumes::never_replaced_by_nothing),
+    Scenario::apart("disks-deleted-claims", deleted_claims::come_back_with_their_data),
 ];
 
 pub const LONG: [Scenario<World>; 2] =
