@@ -166,8 +166,8 @@ pub(crate) fn read(
         .map(|(name, context)| reader.left.get(name).map(|text| snippets::read(text, context)).unwrap_or_default());
     filters.response = location.response_edits;
     if reader.left.get("upstream-vhost").is_some_and(|host| host.contains('$')) {
-        let host = reader.take("upstream-vhost", "no unknown variable", |host| snippets::request_header("host", host));
-        location.snippet.request_headers.extend(host);
+        let host = reader.take("upstream-vhost", "no unknown variable", snippets::header_value);
+        location.snippet.request_headers.extend(host.map(|host| (http::header::HOST, host)));
     }
     filters.host = reader.take("upstream-vhost", "a host name", |host| {
         HeaderValue::try_from(host).ok().filter(|_| host.parse::<Authority>().is_ok())

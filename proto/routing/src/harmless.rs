@@ -15,9 +15,9 @@ struct Group {
 const LIST: [Group; 8] = [
     Group {
         reason: "It sets a size, a time or a rate, which is the same for every client",
-        annotations: "*timeout* *buffer* *-size *keepalive* *keep-alive* max-* *maxconn* limit-r* limit-connections \
+        annotations: "*timeout* *buffer* *-size *keepalive* *keep-alive* *max-* *maxconn* limit-r* limit-connections \
             limit-burst-multiplier rate-limit*",
-        directives: "*_timeout *buffer* *_size keepalive_* limit_rate*",
+        directives: "*_timeout *buffer* *_size *keepalive* tcp_* limit_rate* limit_conn* limit_req*",
     },
     Group {
         reason: "It chooses among the backend's pods, after the request has been admitted",
@@ -42,7 +42,7 @@ const LIST: [Group; 8] = [
             server-tokens auth-realm auth-signin* auth-request-redirect auth-always-set-cookie auth-cache-* auth-tls-error-page",
         directives: "add_header more_set_headers more_clear_headers *_hide_header proxy_cookie_* proxy_redirect proxy_cache* \
             proxy_no_cache proxy_ignore_* proxy_intercept_errors error_page sub_filter* gzip* brotli* charset* default_type expires \
-            server_tokens",
+            server_tokens proxy_pass_header port_in_redirect etag",
     },
     Group {
         reason: "It is for logs, traces or a controller's own records",

@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, LazyLock, OnceLock};
 
 use k8s_openapi::api::networking::v1 as api;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use keelson_claims::reservations::is_host;
 use keelson_claims::{INGRESS_ERROR, Record, Since, names};
 use keelson_client::ObjectKey;
 use serde::Deserialize;
@@ -68,6 +70,8 @@ pub struct Ingress {
     pub(crate) open_wildcards: BTreeSet<Arc<str>>,
     /// All that it names, with or without a rule or a certificate, and when each was claimed.
     pub(crate) hosts: BTreeMap<Arc<str>, Since>,
+    /// The further names that ingress-nginx would serve or redirect.
+    pub(crate) aliases: Vec<String>,
     /// When each of the rules without a host was made, in their order.
     pub(crate) hostless_since: Vec<Since>,
     pub(crate) default_certificate_since: Since,
@@ -233,6 +237,7 @@ impl From<api::Ingress> for Ingress {
             reported: ports.find_map(|port| port.error.as_ref()?.strip_prefix(INGRESS_ERROR)).map(str::to_owned),
             without_certificate: if acme { BTreeSet::new() } else { without_certificate(&spec, &rules) },
             open_wildcards: if shares.is_empty() { open_wildcards(&hosts, &rules) } else { BTreeSet::new() },
+            aliases: aliases(&metadata, hosts.keys()),
             hosts,
             hostless_since: hostless.iter().map(|name| record.since(name).and(matching)).collect(),
             default_certificate_since: record.since(names::DEFAULT_CERTIFICATE),
@@ -256,6 +261,15 @@ impl From<api::Ingress> for Ingress {
             problems,
         }
     }
+}
+
+fn aliases<'a>(metadata: &ObjectMeta, hosts: impl Iterator<Item = &'a Arc<str>>) -> Vec<String> {
+    let listed = annotation(metadata, "nginx.ingress.kubernetes.io/server-alias").unwrap_or_default();
+    let redirects = annotation(metadata, "nginx.ingress.kubernetes.io/from-to-www-redirect") == Some("true");
+    let with_www = hosts
+        .filter(|_| redirects)
+        .map(|host| host.strip_prefix("www.").map_or_else(|| format!("www.{host}"), str::to_owned));
+    listed.split([',', ' ', '\n']).map(str::to_ascii_lowercase).chain(with_www).filter(|alias| is_host(alias)).collect()
 }
 
 fn text_of(path: &api::HTTPIngressPath) -> &str {

@@ -6,6 +6,7 @@ use http::request::Parts;
 use http::{HeaderName, HeaderValue};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
+use crate::path;
 use crate::rule::{Port, Rule};
 
 const MOST_PIECES: usize = 64;
@@ -123,7 +124,8 @@ impl Template {
                 Piece::Host => text += of.host,
                 Piece::Authority => text += of.authority,
                 Piece::Method => text += of.request.method.as_str(),
-                Piece::Path => text += of.path,
+                // A receiver that decides by the path must get one spelling of it, as from nginx.
+                Piece::Path => text += &path::encode(&path::bytes(of.path), false),
                 Piece::Query => text += target()[2],
                 Piece::QuestionMark => text += target()[1],
                 Piece::Target => text.extend(target()),
@@ -187,6 +189,7 @@ mod tests {
         ] {
             assert_eq!(expand(template, "/a%20b?c=d&e").as_deref(), expected, "{template}");
         }
+        assert_eq!(expand("$uri", "//%61dmin%3f").as_deref(), Some("/admin%3F"));
         assert_eq!(expand(&"$uri".repeat(30), &"/a".repeat(2000)), None);
     }
 

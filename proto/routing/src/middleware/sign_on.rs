@@ -66,6 +66,7 @@ impl SignOn {
             // Servers take these for the word of a proxy, so a client must not choose them.
             ("x-forwarded-uri", ""),
             ("x-forwarded-method", ""),
+            ("x-sent-from", ""),
         ];
         let mut request_headers =
             Vec::from_iter(usual.map(|(name, value)| Some((HeaderName::from_static(name), Template::parse(value)?))));
@@ -115,7 +116,9 @@ fn url(text: &str) -> Option<(Option<SignOnServer>, Template)> {
 
 fn headers(snippet: &str) -> Option<Vec<(HeaderName, Template)>> {
     let header = |words: Vec<String>| match &words[..] {
-        [directive, name, value] if directive == "proxy_set_header" => snippets::request_header(name, value),
+        [directive, name, value] if directive == "proxy_set_header" => {
+            Some((name.parse().ok()?, snippets::header_value(value)?))
+        }
         _ => None,
     };
     let mut all: Vec<(HeaderName, _)> =

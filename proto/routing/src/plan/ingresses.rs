@@ -8,7 +8,8 @@ use super::{Objects, Plan};
 use crate::ingress::Ingress;
 use crate::middleware::{Middleware, Verification};
 
-pub(super) fn add<'a>(objects: &'a Objects, plan: &mut Plan, claims: &mut Vec<Claim<'a>>) {
+/// Returns the Ingresses that give a protected host further names.
+pub(super) fn add<'a>(objects: &'a Objects, plan: &mut Plan, claims: &mut Vec<Claim<'a>>) -> Vec<&'a Ingress> {
     let classes = &objects.ingress_classes;
     // As in admission, another controller's default class goes before ours.
     let default = classes.iter().filter(|class| class.is_default).min_by_key(|class| class.is_ours);
@@ -20,7 +21,7 @@ pub(super) fn add<'a>(objects: &'a Objects, plan: &mut Plan, claims: &mut Vec<Cl
         class.is_some_and(|class| class.is_ours)
     });
     let mut servers = Servers::of(ours.clone().map(Arc::as_ref));
-    for ingress in ours {
+    for ingress in ours.clone() {
         plan.ingresses.push(ingress.clone());
         add_claims(ingress, &mut servers, plan, claims);
     }
@@ -30,6 +31,7 @@ pub(super) fn add<'a>(objects: &'a Objects, plan: &mut Plan, claims: &mut Vec<Cl
         let secure = plan.table.frontends.entry(HTTPS).or_default();
         (secure.tls, secure.self_signed) = (true, true);
     }
+    ours.map(Arc::as_ref).filter(|ingress| !ingress.aliases.is_empty() && servers.protects_a_host_of(ingress)).collect()
 }
 
 fn add_claims<'a>(ingress: &'a Ingress, servers: &mut Servers<'a>, plan: &mut Plan, claims: &mut Vec<Claim<'a>>) {

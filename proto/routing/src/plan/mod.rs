@@ -3,6 +3,7 @@
 //! Each Ingress, listener and route makes claims to hosts. A host belongs to one namespace, and the claims that stand become
 //! the table. The table depends neither on Services nor on Secrets, so their changes need no new plan.
 
+mod aliases;
 mod claim;
 mod claims;
 mod forwards;
@@ -140,10 +141,11 @@ pub fn plan(objects: &Objects, owners: &Owners) -> Plan {
 #[doc(hidden)]
 pub fn plan_with_reservations(objects: &Objects, owners: &Owners, reservations: &Reservations) -> Plan {
     let (mut plan, mut claims) = (Plan::default(), Vec::new());
-    ingresses::add(objects, &mut plan, &mut claims);
+    let aliased = ingresses::add(objects, &mut plan, &mut claims);
     gateways::add(objects, owners, &mut plan, &mut claims);
     claims::settle(claims, owners, reservations, &mut plan);
     sets::isolate(&mut plan);
+    aliases::close(&aliased, &mut plan);
     sign_ons::close_misdirected(&mut plan);
     // A Service that got these ports would get the requests for all reserved hosts.
     if !reservations.is_empty() && !objects.have_other_controller() {

@@ -110,6 +110,12 @@ impl<'a> Servers<'a> {
         }
     }
 
+    pub fn protects_a_host_of(&self, ingress: &Ingress) -> bool {
+        let mut servers =
+            ingress.hosts.keys().filter_map(|host| self.servers.get(&(&*ingress.meta.key.namespace, &**host)));
+        servers.any(|server| server.guarded_by.is_some())
+    }
+
     /// Returns what holds for all requests of a host, also for those that are only redirected.
     pub fn middleware(&self, ingress: &Ingress, host: &str) -> Middleware {
         let Some(server) = self.servers.get(&(&*ingress.meta.key.namespace, host)) else {

@@ -104,7 +104,11 @@ impl Snippet {
             (["proxy_set_header" | "grpc_set_header", name, value], [], Context::Location)
                 if self.request_headers.len() < MOST_OF_A_KIND =>
             {
-                self.request_headers.push(request_header(name, value).filter(|(name, _)| may_be_edited(name))?);
+                let (name, value) = (name.parse().ok().filter(may_be_edited)?, header_value(value));
+                let is_carried_out = value.is_some();
+                // Should the rule be served without the value, the client must not supply it.
+                self.request_headers.push((name, value.unwrap_or_default()));
+                return is_carried_out.then_some(());
             }
             (_, [block], Context::Location | Context::Server) if self.redirects.len() < MOST_OF_A_KIND => {
                 self.redirects.push(ConditionalRedirect::read(&block.condition, words)?);
@@ -119,9 +123,9 @@ impl Snippet {
     }
 }
 
-/// Reads the arguments of `proxy_set_header`. nginx takes a backslash for an escape.
-pub(crate) fn request_header(name: &str, value: &str) -> Option<(HeaderName, Template)> {
-    Some((name.parse().ok()?, Template::parse(value).filter(|_| !value.contains('\\'))?))
+/// Reads the value of a `proxy_set_header`. nginx takes a backslash for an escape.
+pub(crate) fn header_value(text: &str) -> Option<Template> {
+    Template::parse(text).filter(|_| !text.contains('\\'))
 }
 
 /// Returns None unless each gives a header a fixed value, or removes it. A part of them could remove a header that the rest replaces.
@@ -227,6 +231,12 @@ mod tests {
                 "{text}"
             );
         }
+    }
+
+    #[test]
+    fn a_header_whose_value_is_unknown_is_dropped() {
+        let headers = read("proxy_set_header X-User $unknown;", Context::Location).snippet.request_headers;
+        assert_eq!(headers, [(HeaderName::from_static("x-user"), Template::default())]);
     }
 
     #[test]

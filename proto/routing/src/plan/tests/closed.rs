@@ -320,3 +320,23 @@ fn a_challenges_path_passes_no_connection_around_the_hosts_client_certificates()
     let plan = plan(&with(vec![guarded, passed]), &Owners::new());
     assert!(plan.table.frontends[&Site { address: None, port: 443 }].passthrough("a.test").is_none());
 }
+
+#[test]
+fn an_alias_of_a_protected_host_falls_to_no_wildcard_of_its_namespace() {
+    let (alias, guard) = (("server-alias", "b.example, a.test"), ("whitelist-source-range", "192.0.2.1"));
+    for (annotations, other, its_host, is_open) in [
+        (vec![alias, guard], "n/other", "*.test", false),
+        (vec![("from-to-www-redirect", "true"), guard], "n/other", "", false),
+        (vec![alias], "n/other", "*.test", true),
+        (vec![alias, guard], "n/other", "a.test", true),
+        (vec![alias, guard], "stranger/other", "*.test", true),
+    ] {
+        let aliased = ingress("n/aliased", 9, nginx(&annotations), &[("www.a.test", "/", "Prefix")]);
+        let hostless = ingress("n/hostless", 9, json!({}), &[("", "/other", "Prefix")]);
+        let plan = plan(
+            &with(vec![aliased, hostless, ingress(other, 1, json!({}), &[(its_host, "/", "Prefix")])]),
+            &Owners::new(),
+        );
+        assert_eq!(reached(&plan, "/", "").is_some(), is_open, "{annotations:?} {other} {its_host}");
+    }
+}
