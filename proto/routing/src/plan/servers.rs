@@ -130,9 +130,10 @@ impl<'a> Servers<'a> {
 
     /// The rule that redirects `/`, if it is this Ingress's to bring.
     pub fn app_root(&self, ingress: &Ingress, host: &str) -> Option<Arc<Rule>> {
-        let first = self.servers.get(&(&*ingress.meta.key.namespace, host))?.app_root_of?;
+        let server = self.servers.get(&(&*ingress.meta.key.namespace, host))?;
+        let (first, closed) = (server.app_root_of?, server.closed_by.is_some());
         let app_root = ingress.rules.first().filter(|_| std::ptr::eq(first, ingress))?.1.settings.app_root.clone();
-        Some(redirecting(ingress, "/", Settings { app_root, ..Settings::default() }))
+        Some(redirecting(ingress, "/", Settings { app_root, closed, ..Settings::default() }))
     }
 
     /// The rule that leads to this rule's path from the same without its last slash.

@@ -191,7 +191,9 @@ fn a_closed_rule_goes_before_the_paths_that_its_priority_in_traefik_beats() {
 #[test]
 fn a_snippet_for_the_server_closes_the_whole_host() {
     for (name, is_open) in [("configuration-snippet", true), ("server-snippet", false)] {
-        let plan = beside_an_open_one(nginx(&[(name, "location /private { deny all; }")]), "/guarded");
+        let plan =
+            beside_an_open_one(nginx(&[(name, "location /private { deny all; }"), ("app-root", "/app")]), "/guarded");
+        assert_eq!(entry(&plan, "/", "").map(|it| it.rule.settings.closed), Some(!is_open));
         assert_eq!(["/guarded", "/private"].map(|path| reached(&plan, path, "").is_some()), [false, is_open]);
         assert_eq!(plan.conflicts.is_empty(), is_open);
     }
