@@ -261,5 +261,13 @@ pub mod spec {
 }
 
 pub mod local_volumes {
-    pub use crate::local_volumes::run;
+    use keelson_process::BoxError;
+
+    use crate::context::Context;
+    use crate::volumes::directories::Directories;
+
+    /// Runs until the process stops.
+    pub async fn run(context: Context, directories: Directories) -> Result<(), BoxError> {
+        crate::local_volumes::run(context, directories, Default::default()).await
+    }
 }
