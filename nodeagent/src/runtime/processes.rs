@@ -18,7 +18,7 @@ fn stat_field(pid: u32, number: usize) -> Option<String> {
 
 /// A process that has ended stays a zombie for as long as its shim hangs.
 pub fn is_running(pid: u32) -> bool {
-    stat_field(pid, 3).is_some_and(|state| state != "Z")
+    stat_field(pid, 3).is_some_and(|state| state != "Z" && state != "X")
 }
 
 pub fn parent(pid: u32) -> Option<u32> {

@@ -116,7 +116,8 @@ fn start_time_in(stat: &str) -> Option<u64> {
     let mut fields = stat.rsplit_once(") ")?.1.split(' ');
     let (state, threads, start_time) = (fields.next()?, fields.nth(16)?, fields.nth(1)?);
     // A killed process shows as a zombie at once, while another of its threads may still be in a write to a disk.
-    if state == "Z" && threads == "1" { None } else { start_time.parse().ok() }
+    // While its parent reaps it, it shows as dead, or with no thread.
+    if matches!((state, threads), ("Z" | "X", "1") | (_, "0")) { None } else { start_time.parse().ok() }
 }
 
 fn read_if_present(path: &Path) -> io::Result<Option<Vec<u8>>> {
@@ -168,8 +169,10 @@ mod tests {
 
     #[test]
     fn a_zombie_is_gone_only_with_its_last_thread() {
-        let stat = |threads| format!("7 (a) b) Z 1 7 7 0 -1 4228108 9 0 0 0 3 1 0 0 20 0 {threads} 0 4711 0 0");
-        assert_eq!([1, 2].map(|threads| start_time_in(&stat(threads))), [None, Some(4711)]);
+        let stat =
+            |(state, threads)| format!("7 (a) b) {state} 1 7 7 0 -1 4228108 9 0 0 0 3 1 0 0 20 0 {threads} 0 4711 0 0");
+        let stages = [("Z", 2), ("Z", 1), ("X", 1), ("Z", 0), ("X", 0)];
+        assert_eq!(stages.map(|stage| start_time_in(&stat(stage))), [Some(4711), None, None, None, None]);
     }
 
     #[test]
