@@ -77,8 +77,14 @@ pub async fn stop_processes(layout: &Layout, cluster: &Cluster, facts: &plan::Fa
 
 /// Returns whether the kernel shows that the process is gone.
 async fn end_in_time(layout: &Layout, process: &ProcessSpec) -> bool {
-    let _ = tokio::time::timeout(3 * GRACE, end_process(layout, process)).await;
-    matches!(Record::find(layout, &process.name), Presence::Gone)
+    let ended = async {
+        end_process(layout, process).await;
+        // A single reading could catch the process while the kernel takes it apart.
+        while !matches!(Record::find(layout, &process.name), Presence::Gone) {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::time::timeout(3 * GRACE, ended).await.is_ok()
 }
 
 /// A process that waits in the kernel outlives its kill, and keeps the volumes of its container mounted.
