@@ -1,5 +1,6 @@
 //! The node agent: registers its node, runs the pods that are bound to it on containerd, and reports on both.
 
+mod backups;
 pub mod context;
 mod cri;
 pub mod csi;

@@ -125,6 +125,7 @@ async fn check(
                 objects().for_each(|object| context.recorder.normal(&object, DATA_PRESENT, message.clone()));
             }
             Ok(()) => {}
+            Err(provision::Error::Restoring(_)) => lost.extend(reported.map(|at| (name, at))),
             Err(error @ provision::Error::Lost { .. }) => {
                 let reported = reported.filter(|at| at.elapsed() < REPEAT_EVENT).unwrap_or_else(|| {
                     tracing::error!(volume = name, %error, "a volume is lost");

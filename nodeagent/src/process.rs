@@ -10,6 +10,9 @@ use crate::kubelet_configuration;
 use crate::options::Options;
 
 pub fn process() -> ExitCode {
+    if let Some(code) = nodeagent_volumes::copier::if_asked() {
+        return code;
+    }
     allocator::one_heap();
     // Pods read much of what the agent makes: whoever started it has no say in its modes.
     nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(0o022));

@@ -68,6 +68,7 @@ pub(crate) async fn run(mut options: Options, process: Process) -> Result<(), Er
         Some(name) => name.to_lowercase(),
         None => addresses::hostname()?,
     };
+    let abandoned = crate::backups::Abandoned::resume_pods(&options.runtime_dir);
     let healthy = process.health.check("node-registered");
     if options.healthz_port != 0 {
         let address = SocketAddr::new(options.healthz_bind_address, options.healthz_port);
@@ -115,6 +116,7 @@ pub(crate) async fn run(mut options: Options, process: Process) -> Result<(), Er
     share_resolv_conf(&options)?;
     let Some(runtime) = connect(&options, facts.ips[0], &process).await? else { return Ok(()) };
     let version = runtime.version().await?;
+    tokio::spawn(abandoned.run_post_hooks(runtime.clone()));
     runtime.damage().take_runtime_reset(&facts.root_dir);
     cni_config::discard_if_damaged(&options.cni_conf_dir)?;
     // Nothing is being made yet: what no sandbox claims was left by an agent that died.

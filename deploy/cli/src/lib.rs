@@ -19,6 +19,7 @@ mod progress;
 pub mod remote;
 pub mod trace;
 pub mod ui;
+pub mod volumes;
 
 pub use error::{Error, Result, in_time, retry};
 pub use output::Format;

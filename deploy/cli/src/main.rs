@@ -6,7 +6,7 @@ use clap::Parser;
 use keelson_cli::command::{self, Nested, With};
 use keelson_cli::explain::{network, plan, why};
 use keelson_cli::remote::Options as Remote;
-use keelson_cli::{history, trace, ui};
+use keelson_cli::{history, trace, ui, volumes};
 
 #[derive(Parser)]
 #[command(name = "kubectl-keelson", bin_name = "kubectl keelson", version, about = "Explain a Keelson cluster")]
@@ -19,6 +19,7 @@ enum Command {
     At(With<Remote, history::AtOptions>),
     Undelete(With<Remote, history::UndeleteOptions>),
     Revert(With<Remote, history::RevertOptions>),
+    Volumes(With<Remote, volumes::Options>),
     Ui(With<Remote, ui::Options>),
 }
 
@@ -33,6 +34,7 @@ fn main() -> std::process::ExitCode {
             Command::At(it) => history::at(&it.cluster, &it.options).await,
             Command::Undelete(it) => history::undelete(&it.cluster, &it.options).await,
             Command::Revert(it) => history::revert(&it.cluster, &it.options).await,
+            Command::Volumes(it) => volumes::volumes(&it.cluster).await,
             Command::Ui(it) => ui::ui(&it.cluster, &it.options).await,
         }
     })

@@ -26,6 +26,20 @@ pub fn lines(lines: impl IntoIterator<Item = impl AsRef<str>>) -> Result<()> {
     write(&lines.into_iter().map(|line| escaped(line.as_ref()).into_owned() + "\n").collect::<String>())
 }
 
+/// Returns the lines of a table with aligned columns.
+pub fn table<const N: usize>(heading: [&str; N], rows: impl Iterator<Item = [String; N]>) -> Vec<String> {
+    let rows: Vec<[String; N]> = [heading.map(str::to_owned)].into_iter().chain(rows).collect();
+    let widths: [usize; N] = std::array::from_fn(|column| rows.iter().map(|row| row[column].len()).max().unwrap_or(0));
+    let line =
+        |row: &[String; N]| String::from_iter(row.iter().zip(widths).map(|(cell, width)| format!("{cell:width$}  ")));
+    rows.iter().map(|row| line(row).trim_end().to_owned()).collect()
+}
+
+/// Returns a number of bytes as people read it, such as `1.5 GiB`.
+pub fn size(bytes: u64) -> String {
+    bytesize::ByteSize(bytes).to_string()
+}
+
 pub fn json(value: &impl serde::Serialize) -> Result<()> {
     let text = serde_json::to_string_pretty(value).map_err(|error| Error::tried("write JSON", error))?;
     write(&(escaped_json(&text) + "\n"))

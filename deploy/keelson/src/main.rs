@@ -26,7 +26,7 @@ use std::process::ExitCode;
 use clap::{Args, CommandFactory, Parser, Subcommand};
 use keelson_cli::command::{self, Nested, With};
 use keelson_cli::explain::{network, plan, why};
-use keelson_cli::{Error, Format, Result, history, output, trace, ui};
+use keelson_cli::{Error, Format, Result, history, output, trace, ui, volumes};
 use keelson_supervisor::cluster::Layout;
 use keelson_supervisor::{daemon, duplicate, machine};
 
@@ -102,6 +102,7 @@ enum Action {
     At(With<Target, history::AtOptions>),
     Undelete(With<Target, history::UndeleteOptions>),
     Revert(With<Target, history::RevertOptions>),
+    Volumes(With<Target, volumes::Options>),
     Ui(With<Target, ui::Options>),
     /// Show when certificates expire, renew or revoke them, or rotate the CA
     Certs {
@@ -117,9 +118,9 @@ enum Action {
         #[command(subcommand)]
         action: Option<keys::Action>,
     },
-    /// Back up the store, the CA, keys and configuration to one file, once or on a schedule
+    /// Back up the store, the CA, keys and configuration to one file, and the volumes beside it, once or on a schedule
     Backup(With<Root, backup::Options>),
-    /// Restore a cluster from a backup on this machine, and start it
+    /// Restore a cluster from a backup on this machine, and start it; or restore a namespace, a claim or files
     Restore(With<Root, backup::RestoreOptions>),
     /// Load images from files, for nodes that reach no registry
     Images(With<Root, Nested<images::Action>>),
@@ -201,6 +202,7 @@ async fn act(action: Action) -> Result<()> {
         Action::At(it) => history::at(&it.cluster.remote(), &it.options).await,
         Action::Undelete(it) => history::undelete(&it.cluster.remote(), &it.options).await,
         Action::Revert(it) => history::revert(&it.cluster.remote(), &it.options).await,
+        Action::Volumes(it) => volumes::volumes(&it.cluster.remote()).await,
         Action::Ui(it) => ui::ui(&it.cluster.remote(), &it.options).await,
         Action::Store { location, endpoints, action } => store::act(&layout(location)?, endpoints, action).await,
         Action::Certs { location, action } => certs::act(&layout(location)?, action).await,
@@ -208,8 +210,7 @@ async fn act(action: Action) -> Result<()> {
         Action::Backup(it) => backup::backup(&layout(it.cluster)?, it.options).await,
         Action::Restore(With { cluster: location, options }) => {
             let layout = layout(location)?;
-            backup::restore(&layout, &options).await?;
-            up::up(&layout, up::Options::of_binaries(None)).await
+            backup::restore(&layout, &options, Box::pin(up::up(&layout, up::Options::of_binaries(None)))).await
         }
         Action::Images(it) => images::act(&layout(it.cluster)?, &it.options.action).await,
         Action::Upgrade { location, back, binaries } => {

@@ -3,7 +3,7 @@
 use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Probe;
@@ -99,7 +99,15 @@ where
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
+        let began = Instant::now();
+        let was_paused = || target.runtime.pauses().was_paused_since(&target.pod, began);
+        if was_paused() {
+            continue;
+        }
         let outcome = check(target, probe, timeout).await;
+        if was_paused() {
+            continue;
+        }
         let count = match outcome {
             Outcome::Success | Outcome::Warning(_) => &results.successful,
             Outcome::Failure(_) => &results.failed,

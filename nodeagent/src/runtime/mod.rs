@@ -34,6 +34,7 @@ mod node_ports;
 mod occupancy;
 mod oci;
 mod options;
+mod pauses;
 mod processes;
 mod record;
 mod recovery;
@@ -112,6 +113,7 @@ struct Inner {
     listeners: Mutex<Listeners>,
     /// By container: commands that are being started in it.
     exec_starts: KeyedSemaphore,
+    pauses: pauses::Pauses,
 }
 
 impl Runtime {
@@ -147,6 +149,7 @@ impl Runtime {
             pod_cidrs: Mutex::default(),
             prefers_ipv6: node_ip.is_ipv6(),
             listeners: Mutex::default(),
+            pauses: pauses::Pauses::new(),
             exec_starts: KeyedSemaphore::new(exec::PARALLEL_STARTS),
             containerd,
             options,
@@ -195,6 +198,19 @@ impl Runtime {
     /// Shows the pods' network namespaces where add-ons look for them. To be called while nothing is being made.
     pub(crate) fn publish_network_namespaces(&self) -> Result<(), Error> {
         Ok(self.inner.namespaces.publish_in(network::STANDARD_DIRECTORY.as_ref())?)
+    }
+
+    pub(crate) fn pauses(&self) -> &pauses::Pauses {
+        &self.inner.pauses
+    }
+
+    /// Returns the directory of the cgroup by which a pod can be paused.
+    pub(crate) fn freezer(&self, sandbox: &Sandbox) -> Option<PathBuf> {
+        self.inner.cgroups.directory(&sandbox.cgroup_parent, "freezer")
+    }
+
+    pub(crate) fn state_directory(&self) -> &std::path::Path {
+        &self.inner.options.state_dir
     }
 
     pub(crate) fn damage(&self) -> &Damage {

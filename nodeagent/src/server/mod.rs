@@ -1,6 +1,7 @@
 //! The agent's listener: logs, exec, attach, port-forward and usage for the API server by gRPC (keelson.node.v1), and by HTTP what
 //! the node tells of itself, to whom the API server lets.
 
+mod copier;
 mod exec;
 mod guests;
 mod inspection;

@@ -92,7 +92,11 @@ impl Directories {
         if used.contains(&path) {
             return Ok(false);
         }
-        crate::untrusted::remove_tree(&path).map(|()| true).map_err(Failure::at("remove", &path))
+        let unfinished = self.folder().join(keelson_copier::UNFINISHED).join(path.file_name().unwrap_or_default());
+        for tree in [unfinished, path] {
+            crate::untrusted::remove_tree(&tree).map_err(Failure::at("remove", &tree))?;
+        }
+        Ok(true)
     }
 }
 

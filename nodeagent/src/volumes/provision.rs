@@ -10,6 +10,7 @@ use std::time::Duration;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::PersistentVolume;
 use keelson_client::{Client, Patch};
+use keelson_objects::storage::backups::RESTORING;
 use keelson_objects::storage::damage::DATA_IS_GONE;
 use keelson_objects::storage::directories::CREATE;
 use serde_json::json;
@@ -30,6 +31,8 @@ pub enum Error {
          put it back, or accept the loss: kubectl annotate pv {name} {CREATE}=true --overwrite"
     )]
     Lost { name: String, path: String },
+    #[error("the volume is being restored from {0}; if `keelson restore` no longer runs, type it again")]
+    Restoring(String),
     #[error("{0}")]
     Failed(String),
 }
@@ -64,7 +67,8 @@ impl Provision {
         let exists = blocking_within(&path, FILE_SYSTEM_TIMEOUT, move || std::fs::exists(looked_for)).await.flatten();
         if !exists.map_err(|error| Error::Failed(format!("cannot read {path}: {error}")))? {
             if !directories.keeps(volume) || !self.may_create(volume).await? {
-                return Err(Error::Lost { name, path });
+                let backup = volume.metadata.annotations.as_ref().and_then(|all| all.get(RESTORING));
+                return Err(backup.cloned().map_or(Error::Lost { name, path }, Error::Restoring));
             }
             let (directories, volume) = (directories.clone(), volume.clone());
             let created = blocking_within(&path, FILE_SYSTEM_TIMEOUT, move || directories.ensure(&volume)).await;

@@ -67,6 +67,8 @@ pub mod damage {
 }
 
 #[doc(hidden)]
+pub mod backups;
+#[doc(hidden)]
 pub mod kept;
 #[doc(hidden)]
 pub mod loss;

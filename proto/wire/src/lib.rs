@@ -23,6 +23,12 @@ pub mod node {
     tonic::include_proto!("keelson.node.v1");
 }
 
+/// Internal to Keelson: how backups reach a node's volumes.
+#[doc(hidden)]
+pub mod volumes {
+    tonic::include_proto!("keelson.volumes.v1");
+}
+
 /// Internal to Keelson: what a node has lately seen go wrong.
 #[doc(hidden)]
 pub mod observation {

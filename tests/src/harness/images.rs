@@ -154,6 +154,30 @@ pub fn redis() -> Result<Image> {
     Image::new(root.finish()?, json!({ "Cmd": ["redis-server"], "Env": ["PATH=/usr/bin:/bin"] }))
 }
 
+/// Debian's PostgreSQL with its tools. Like the official image, it creates a database in an empty volume.
+pub(crate) fn postgres() -> Result<Image> {
+    let installed = std::fs::read_dir("/usr/lib/postgresql")?.flatten().map(|entry| entry.path());
+    let home = installed.filter(|home| home.join("bin/initdb").exists()).max().ok_or("PostgreSQL is not installed")?;
+    let (home, mut root) = (home.to_string_lossy(), Root::new());
+    root.busybox()?;
+    let tools =
+        ["postgres", "initdb", "psql", "pg_isready", "pgbench", "pg_amcheck"].map(|name| format!("{home}/bin/{name}"));
+    for path in
+        tools.into_iter().chain(["plpgsql", "dict_snowball", "amcheck"].map(|name| format!("{home}/lib/{name}.so")))
+    {
+        root.program(path.as_ref(), &path[1..])?;
+    }
+    for path in run("find", &[&*home.replace("/lib/", "/share/"), "-type", "f"], None)?.stdout.lines() {
+        root.file(&path[1..], &std::fs::read(path)?, 0o644)?;
+    }
+    root.skeleton()?;
+    let script = r#"[ -e $PGDATA ] || initdb -U postgres --data-checksums; exec postgres -k /tmp -cjit=off "$@""#;
+    let path = format!("PATH={home}/bin:/bin");
+    let variables = [&path, "PGDATA=/var/lib/postgresql/data/own", "PGHOST=/tmp", "PGUSER=postgres"];
+    let process = json!({ "Entrypoint": ["sh", "-ec", script, "sh"], "Env": variables, "User": "nobody", "StopSignal": "SIGINT" });
+    Image::new(root.finish()?, process)
+}
+
 /// Debian's nginx on port 80, which responds with `greeting`.
 pub fn nginx(greeting: &str) -> Result<Image> {
     let mut root = Root::new();

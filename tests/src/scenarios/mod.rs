@@ -108,7 +108,7 @@ pub fn all() -> Vec<Scenario<World>> {
     scenarios.extend(servers::SCENARIOS);
     scenarios.extend(incarnations::SCENARIOS);
     scenarios.extend(store_power::SCENARIOS);
-    scenarios.push(tutorial::SCENARIO);
+    scenarios.extend(tutorial::SCENARIOS);
     scenarios
 }
 

@@ -1,7 +1,7 @@
 //! Types the commands of `docs/tutorial.md` on three machines and a computer beside them, and compares their output with the page's.
 //!
 //! A block runs where its first line says, or else where the one before it ran. As a reader would, the test writes its own virtual IP
-//! and join command. It has no internet, so pebble stands in for Let's Encrypt, and Debian's nginx is loaded under the images' names.
+//! and join command. It has no internet, so pebble stands in for Let's Encrypt, and Debian's programs are loaded under the images' names.
 
 use std::os::unix::fs::symlink;
 use std::path::Path;
@@ -10,17 +10,30 @@ use serde_json::json;
 
 use super::World;
 use super::machines::on_machines;
-use crate::harness::{Fleet, Kubectl, Machine, Pebble, Result, Scenario, WIRE, eventually, nginx, program, run};
+use crate::harness::{
+    Fleet, Kubectl, Machine, Pebble, Result, Scenario, WIRE, eventually, nginx, postgres, program, run,
+};
 
-pub const SCENARIO: Scenario<World> = Scenario::apart("tutorial", || on_machines(["alpha", "beta", "gamma"], tutorial));
+/// Each leaves out one of the two long sections.
+pub const SCENARIOS: [Scenario<World>; 2] = [
+    Scenario::apart("tutorial", || on_machines(MACHINES, |fleet, machines| tutorial(fleet, machines, LOSING))),
+    Scenario::apart("tutorial-with-backup", || {
+        on_machines(MACHINES, |fleet, machines| tutorial(fleet, machines, SWITCHING_OFF))
+    })
+    .slow(),
+];
+const MACHINES: [&str; 3] = ["alpha", "beta", "gamma"];
 
 const PAGE: &str = include_str!("../../../docs/tutorial.md");
 /// The section that is followed once for each machine.
 const SWITCHING_OFF: &str = "Switch off a machine";
+const LOSING: &str = "Lose the machine, and get a database back";
+const POSTGRES: &str = "postgres:17-alpine";
 const VIRTUAL_IP: &str = "198.18.0.100";
 const IMAGES: [&str; 2] = ["nginx:1.28-alpine", "nginx:1.29-alpine"];
 /// Blocks with these commands only read. A reader is slower than the cluster; the test is not, so it repeats them.
-const READS: [&str; 6] = ["kubectl get ", "kubectl logs ", " wget ", "curl ", "keelson trace ", "keelson status"];
+const READS: [&str; 7] =
+    ["select * ", "kubectl get ", "kubectl logs ", " wget ", "curl ", "keelson trace ", "keelson status"];
 
 /// A block of commands, and the output that the page shows after it.
 struct Step {
@@ -59,14 +72,18 @@ struct Reader<'a> {
     join: String,
 }
 
-fn tutorial(fleet: &Fleet, machines: &mut [Machine; 3]) -> Result<()> {
+fn tutorial(fleet: &Fleet, machines: &mut [Machine; 3], left_out: &str) -> Result<()> {
     let home = tempfile::tempdir()?;
     prepare(home.path(), machines)?;
     let pebble = &fleet.on_the_wire(|| Pebble::start(WIRE, "shop.example", VIRTUAL_IP))?;
     let terminals = vec![Terminal::Machine(0)];
     let mut reader = Reader { fleet, machines, home: home.path(), pebble, terminals, off: None, join: String::new() };
     assert!(PAGE.contains(&format!("\n## {SWITCHING_OFF}\n")), "the page switches no machine off");
-    for section in PAGE.split("\n## ") {
+    for section in PAGE.split("\n## ").filter(|section| !section.starts_with(left_out)) {
+        if section.starts_with(LOSING) {
+            std::fs::write(home.path().join(POSTGRES), postgres()?.as_docker_saves_it(POSTGRES)?)?;
+            reader.load(0, &[POSTGRES])?;
+        }
         if !section.starts_with(SWITCHING_OFF) {
             reader.follow(section)?;
             continue;
@@ -119,11 +136,19 @@ impl Reader<'_> {
                 if let Terminal::Machine(number) = terminal
                     && (step.commands == "sudo keelson up" || step.commands.contains("keelson join "))
                 {
-                    for name in IMAGES {
-                        self.machines[number].keelson("images", &["load", &self.home.join(name).to_string_lossy()])?;
-                    }
+                    self.load(number, &IMAGES)?;
+                }
+                if step.commands.contains("keelson restore ") {
+                    self.load(0, &[POSTGRES, IMAGES[1]])?;
                 }
             }
+        }
+        Ok(())
+    }
+
+    fn load(&self, machine: usize, images: &[&str]) -> Result<()> {
+        for name in images {
+            self.machines[machine].keelson("images", &["load", &self.home.join(name).to_string_lossy()])?;
         }
         Ok(())
     }

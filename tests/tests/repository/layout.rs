@@ -70,8 +70,9 @@ fn a_component_depends_on_crates_under_proto_and_on_no_other_component() {
 #[test]
 fn the_crates_under_proto_are_layered() {
     let dependencies = dependencies();
-    let allowed: [(&str, &[&str]); 14] = [
+    let allowed: [(&str, &[&str]); 15] = [
         ("keelson-claims", &[]),
+        ("keelson-copier", &[]),
         ("keelson-files", &[]),
         ("keelson-formats", &[]),
         ("keelson-cel", &["keelson-formats"]),

@@ -14,7 +14,7 @@ const KMS: &[u8] = b"k8s:enc:kms:";
 pub struct Check(Rules);
 
 pub enum Finding {
-    Readable,
+    Readable(Bytes),
     /// It needs a KMS plugin that does not respond.
     Unchecked,
     Unreadable(String),
@@ -28,11 +28,11 @@ impl Check {
     }
 
     pub async fn value(&self, key: &[u8], stored: Bytes) -> Finding {
-        let failure = match self.0.providers(key) {
+        let plain = match self.0.providers(key) {
             Some(_) if stored.starts_with(KMS) && self.0.health().is_err() => return Finding::Unchecked,
-            Some(providers) => providers.decrypt(key, &stored).await.err(),
-            None => undecryptable(&stored).map(str::to_owned),
+            Some(providers) => providers.decrypt(key, &stored).await.map(|decrypted| decrypted.value),
+            None => undecryptable(&stored).map(str::to_owned).map_or(Ok(stored), Err),
         };
-        failure.map_or(Finding::Readable, Finding::Unreadable)
+        plain.map_or_else(Finding::Unreadable, Finding::Readable)
     }
 }

@@ -81,10 +81,5 @@ fn table(flows: &[Flow]) -> Vec<String> {
             verdict,
         ]
     };
-    let heading = ["FROM", "TO", "PORT", "COUNT", "LAST", "VERDICT"].map(str::to_owned);
-    let rows: Vec<[String; 6]> = [heading].into_iter().chain(flows.iter().map(row)).collect();
-    let widths: [usize; 6] = std::array::from_fn(|column| rows.iter().map(|row| row[column].len()).max().unwrap_or(0));
-    let line =
-        |row: &[String; 6]| String::from_iter(row.iter().zip(widths).map(|(cell, width)| format!("{cell:width$}  ")));
-    rows.iter().map(|row| line(row).trim_end().to_owned()).collect()
+    output::table(["FROM", "TO", "PORT", "COUNT", "LAST", "VERDICT"], flows.iter().map(row))
 }

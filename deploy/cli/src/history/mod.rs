@@ -2,6 +2,7 @@
 
 mod at;
 mod changes;
+mod fill;
 mod managers;
 mod named;
 mod outcome;
@@ -10,9 +11,10 @@ mod revert;
 mod revive;
 mod tenancy;
 mod undelete;
-mod when;
+pub mod when;
 
 pub use at::{AtOptions, at};
 pub use changes::{Options, history};
+pub use fill::fill_namespace;
 pub use revert::{RevertOptions, revert};
 pub use undelete::{UndeleteOptions, undelete};

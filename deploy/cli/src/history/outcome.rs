@@ -18,6 +18,15 @@ pub struct Outcome {
     pub notes: Vec<String>,
 }
 
+impl Outcome {
+    pub fn unless_failed(self) -> Result<Outcome> {
+        match self.result {
+            "failed" => Err(Error::new(format!("cannot create {}", self.named.shown(&self.kind))).listing(self.notes)),
+            _ => Ok(self),
+        }
+    }
+}
+
 pub fn report(outcomes: &[Outcome], format: Format) -> Result<()> {
     match format {
         Format::Json => output::json(&json!({ "objects": outcomes }))?,

@@ -1,6 +1,6 @@
 //! Creates objects of the history again, with their owner references and their field managers.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use keelson_formats::terminal::quoted;
@@ -29,11 +29,55 @@ pub struct Restorer<'a> {
     uids: HashMap<String, String>,
     /// The name of a CustomResourceDefinition that was created, and has no object yet.
     new_kind: Option<String>,
+    asks_for_volumes: bool,
 }
 
 impl Restorer<'_> {
     pub fn new(remote: &Remote, is_dry_run: bool) -> Restorer<'_> {
-        Restorer { remote, writer: Writer { manager: MANAGER, is_dry_run }, uids: HashMap::new(), new_kind: None }
+        Restorer {
+            remote,
+            writer: Writer { manager: MANAGER, is_dry_run },
+            uids: HashMap::new(),
+            new_kind: None,
+            asks_for_volumes: true,
+        }
+    }
+
+    /// For claims whose volumes the caller has prepared.
+    pub fn with_volumes_as_named(self) -> Self {
+        Restorer { asks_for_volumes: false, ..self }
+    }
+
+    /// Creates objects in the order that they need. The outcome of `owner`, which is created among them, is the first.
+    pub async fn restore_all(
+        &mut self,
+        wanted: Vec<(Named, Value)>,
+        owner: Option<(&Named, &Value)>,
+        skipped: Vec<Outcome>,
+    ) -> Result<Vec<Outcome>> {
+        let objects = wanted.iter().map(|(_, it)| it).chain(owner.map(|(_, it)| it));
+        let awaited: HashSet<String> = objects.map(|it| meta::uid(it).to_owned()).collect();
+        let (early, later): (Vec<_>, Vec<_>) =
+            wanted.into_iter().partition(|(named, it)| revive::precedes_owner(named, it, &awaited));
+        let (mut first, mut unowned, mut outcomes) = (None, Vec::new(), skipped);
+        for (named, object) in &early {
+            unowned.push(self.restore_unowned(named, object).await?);
+        }
+        if let Some((named, object)) = owner {
+            first = Some(self.restore(named, object).await?.unless_failed()?);
+        }
+        for (named, object) in revive::in_order(later) {
+            let mut outcome = self.restore(&named, &object).await?;
+            if named.has_contents() {
+                let command = format!("keelson undelete {}", quoted(named.shown(&outcome.kind)));
+                outcome.notes.push(format!("`{command}` restores its objects"));
+            }
+            outcomes.push(outcome);
+        }
+        for (outcome, (_, object)) in unowned.iter_mut().zip(&early) {
+            self.adopt(outcome, object).await?;
+        }
+        Ok(first.into_iter().chain(unowned).chain(outcomes).collect())
     }
 
     pub async fn restore(&mut self, named: &Named, earlier: &Value) -> Result<Outcome> {
@@ -47,14 +91,14 @@ impl Restorer<'_> {
     }
 
     /// Creates an object before its owners are there. [`adopt`](Self::adopt) has to follow.
-    pub async fn restore_unowned(&mut self, named: &Named, earlier: &Value) -> Result<Outcome> {
+    async fn restore_unowned(&mut self, named: &Named, earlier: &Value) -> Result<Outcome> {
         let mut unowned = earlier.clone();
         meta::metadata_mut(&mut unowned).shift_remove("ownerReferences");
         Ok(self.write(named, &unowned, Vec::new()).await?.0)
     }
 
     /// Finishes what this run has begun, or an earlier one that failed.
-    pub async fn adopt(&self, outcome: &mut Outcome, earlier: &Value) -> Result<()> {
+    async fn adopt(&self, outcome: &mut Outcome, earlier: &Value) -> Result<()> {
         let (Outcome { named, notes, .. }, mut earlier) = (outcome, earlier.clone());
         let (mut lost_owners, mut rejection) = (Vec::new(), None);
         self.reown(named, &mut earlier, &mut lost_owners).await?;
@@ -94,8 +138,8 @@ impl Restorer<'_> {
     ) -> Result<(Outcome, Option<Value>)> {
         let (mut object, is_dry_run) = (earlier.clone(), self.writer.is_dry_run);
         notes.splice(..0, revive::as_new(named, &mut object));
-        let volume =
-            if named.is("", "persistentvolumeclaims") { Some(self.ask_for_volume(&mut object).await?) } else { None };
+        let asks = self.asks_for_volumes && named.is("", "persistentvolumeclaims");
+        let volume = if asks { Some(self.ask_for_volume(&mut object).await?) } else { None };
         let result = if is_dry_run { "would be created" } else { "created" };
         let mut outcome = Outcome { named: named.clone(), kind: meta::kind(earlier).to_owned(), result, notes };
         // A quota or a policy may refuse the request before the server sees that the name is taken.

@@ -39,7 +39,7 @@ const FIRST: [&str; 9] = [
     "services",
 ];
 
-fn remove(object: &mut Value, parent: &str, fields: &[&str]) {
+pub fn remove(object: &mut Value, parent: &str, fields: &[&str]) {
     if let Some(map) = object.pointer_mut(parent).and_then(Value::as_object_mut) {
         map.retain(|name, _| !fields.contains(&name.as_str()));
     }

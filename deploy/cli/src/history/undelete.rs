@@ -3,7 +3,6 @@
 use std::collections::HashSet;
 
 use clap::Args;
-use keelson_formats::terminal::quoted;
 use keelson_objects::meta;
 use serde::Deserialize;
 use serde_json::Value;
@@ -87,47 +86,20 @@ pub async fn bring_back(
     let mut restorer = Restorer::new(remote, is_dry_run);
     // Some dependents come before their owner, and must not be left behind if that is refused.
     let comes_first = !contents.is_empty() || dependents.is_empty();
-    let mut first = match comes_first {
+    let first = match comes_first {
         true => restorer.restore(named, &object).await?,
         false => Restorer::new(remote, true).restore(named, &object).await?,
     };
-    let require_created = |outcome: &Outcome| match outcome.result {
-        "failed" => {
-            Err(Error::new(format!("cannot create {}", named.shown(&outcome.kind))).listing(outcome.notes.clone()))
-        }
-        _ => Ok(()),
-    };
-    require_created(&first)?;
+    let first = first.unless_failed()?;
     // Only now, since somebody may create the namespace at any moment before.
     if named.is("", "namespaces") && first.result == "exists" {
         tenancy.require(&named.name).await?;
     }
-    let (wanted, mut outcomes) = choose(tenancy, named, &object, contents, dependents).await?;
-    let mut awaited: HashSet<String> = wanted.iter().map(|(_, it)| meta::uid(it).to_owned()).collect();
-    awaited.extend((!comes_first).then(|| meta::uid(&object).to_owned()));
-    let (early, later): (Vec<_>, Vec<_>) =
-        wanted.into_iter().partition(|(named, it)| revive::precedes_owner(named, it, &awaited));
-    let mut unowned = Vec::new();
-    for (named, object) in &early {
-        unowned.push(restorer.restore_unowned(named, object).await?);
-    }
-    if !comes_first {
-        first = restorer.restore(named, &object).await?;
-        require_created(&first)?;
-    }
-    for (named, object) in revive::in_order(later) {
-        let mut outcome = restorer.restore(&named, &object).await?;
-        if named.has_contents() {
-            let command = format!("keelson undelete {}", quoted(named.shown(&outcome.kind)));
-            outcome.notes.push(format!("`{command}` restores its objects"));
-        }
-        outcomes.push(outcome);
-    }
-    for (outcome, (_, object)) in unowned.iter_mut().zip(&early) {
-        restorer.adopt(outcome, object).await?;
-    }
-    first.notes.extend(is_partial.then(|| PARTIAL.to_owned()));
-    Ok([first].into_iter().chain(unowned).chain(outcomes).collect())
+    let (wanted, skipped) = choose(tenancy, named, &object, contents, dependents).await?;
+    let mut outcomes = Vec::from_iter(comes_first.then_some(first));
+    outcomes.extend(restorer.restore_all(wanted, (!comes_first).then_some((named, &object)), skipped).await?);
+    outcomes[0].notes.extend(is_partial.then(|| PARTIAL.to_owned()));
+    Ok(outcomes)
 }
 
 /// The objects to create, and what has to be said about the others.

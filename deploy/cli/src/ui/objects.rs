@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 
 use crate::loopback::{self, Response};
 use crate::remote::{Remote, Resource};
+use crate::volumes::{self, Claim};
 
 /// An extension API server may have no tables.
 const TABLE: &str = "application/json;as=Table;g=meta.k8s.io;v=v1,application/json";
@@ -46,7 +47,15 @@ impl<'a> Objects<'a> {
         let limit = field(&query, "limit").parse().unwrap_or(MOST_ROWS).clamp(1, MOST_ROWS);
         let table = async {
             let path = path(&self.resource(&query).await?, &query, None)?;
-            Ok(reduced(&self.read(&format!("{path}?limit={limit}"), TABLE).await?, limit))
+            let mut table = reduced(&self.read(&format!("{path}?limit={limit}"), TABLE).await?, limit);
+            if ["group", "resource", "at"].map(|name| field(&query, name)) == ["", "persistentvolumeclaims", ""] {
+                let namespace = path.strip_prefix("/api/v1/namespaces/").and_then(|rest| rest.split('/').next());
+                add_volumes(
+                    &mut table,
+                    &volumes::claims(self.remote, namespace.unwrap_or_default()).await.map_err(bad_gateway)?,
+                );
+            }
+            Ok(table)
         };
         respond(table.await)
     }
@@ -96,6 +105,19 @@ impl<'a> Objects<'a> {
             return document.map_err(bad_gateway);
         }
         Err((code, document.unwrap_or_default()["message"].as_str().map_or_else(|| code.to_string(), str::to_owned)))
+    }
+}
+
+/// Puts the columns of `keelson volumes` before those of a table of claims.
+fn add_volumes(table: &mut Value, claims: &[Claim]) {
+    let prepend = |list: &mut Value, cells: [String; 3]| {
+        *list = cells.map(Value::from).into_iter().chain(list.as_array().cloned().unwrap_or_default()).collect();
+    };
+    let claims: HashMap<_, _> = claims.iter().map(|it| ([Some(&*it.namespace), Some(&*it.name)], it)).collect();
+    prepend(&mut table["columns"], Claim::COLUMNS.map(str::to_owned));
+    for row in table["rows"].as_array_mut().into_iter().flatten() {
+        let cells = claims.get(&[row["namespace"].as_str(), row["name"].as_str()]).map(|claim| claim.cells());
+        prepend(&mut row["cells"], cells.unwrap_or_default());
     }
 }
 

@@ -2,24 +2,33 @@
 
 mod fit;
 mod newest;
+mod parts;
 mod put_back;
 mod restore;
+mod source;
 pub mod trial;
 
 use std::io::IsTerminal;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use jiff::SignedDuration;
 use keelson_cli::{Error, Result, output, say};
+use keelson_formats::durations;
 use keelson_formats::terminal::quoted;
 use keelson_objects::quantity::Quantity;
+use keelson_supervisor::backup::objects::Objects;
 use keelson_supervisor::backup::report::problems;
-use keelson_supervisor::backup::{Present, Schedule, Shelf, automatic, local, s3, schedule, take, verify};
+use keelson_supervisor::backup::retention::Periods;
+use keelson_supervisor::backup::volumes::{self, Contents, Series};
+use keelson_supervisor::backup::{Present, Schedule, Shelf, automatic, local, s3, schedule, take, verify, workspace};
 use keelson_supervisor::cluster::{Cluster, Layout};
 use keelson_supervisor::files::{self, relocate};
 use keelson_supervisor::machine;
 use keelson_supervisor::processes::supervisor;
+
+use source::{Access, Source};
 
 pub use newest::newest_good;
 pub use restore::{RestoreOptions, refuse_half_restored, restore};
@@ -46,6 +55,14 @@ pub struct Options {
     #[command(flatten)]
     access: Access,
 
+    /// Include the data of all nodes' local volumes, in restic repositories beside the backup
+    #[arg(long, requires = "target", conflicts_with_all = ["allow_stale", "off", "now", "local", "newest"])]
+    volumes: bool,
+
+    /// For how long a claim's pods may be paused, so that its copy is of one instant; with 0 they never are
+    #[arg(long, value_name = "TIME", requires = "volumes", default_value = "10s", value_parser = durations::parse)]
+    max_pause: Duration,
+
     /// Take one now, and again after each such time, such as 6h
     #[arg(long, value_name = "TIME", requires = "target", value_parser = interval)]
     every: Option<SignedDuration>,
@@ -53,6 +70,9 @@ pub struct Options {
     /// How many of this server's scheduled backups stay
     #[arg(long, value_name = "N", requires = "every", default_value_t = 14, value_parser = clap::value_parser!(u16).range(1..=900))]
     keep: u16,
+
+    #[command(flatten)]
+    periods: Periods,
 
     /// Take no more scheduled backups
     #[arg(long, conflicts_with = "target")]
@@ -100,24 +120,9 @@ enum Local {
     Due,
 }
 
-/// What it takes to get at a backup.
-#[derive(Args)]
-struct Access {
-    /// The backup is encrypted with the first line of this file; /dev/stdin reads it from a pipe
-    #[arg(long, value_name = "FILE", requires = "target")]
-    passphrase_file: Option<PathBuf>,
-
-    #[command(flatten)]
-    s3: s3::Server,
-}
-
-impl Access {
-    fn passphrase(&self) -> Result<Option<String>> {
-        let Some(file) = &self.passphrase_file else { return Ok(None) };
-        match files::text(file)?.lines().next() {
-            Some(line) if !line.is_empty() => Ok(Some(line.to_owned())),
-            _ => Err(Error::new(format!("{} has no passphrase in its first line", file.display()))),
-        }
+impl Options {
+    fn volumes(&self) -> Option<volumes::Settings> {
+        self.volumes.then_some(volumes::Settings { max_pause: self.max_pause })
     }
 }
 
@@ -153,6 +158,11 @@ pub async fn backup(layout: &Layout, options: Options) -> Result<()> {
     Cluster::demand(layout)?.require_server("take backups on a server of the cluster")?;
     trial::refuse(&Cluster::demand(layout)?)?;
     let passphrase = options.access.passphrase()?;
+    if options.volumes && passphrase.is_none() {
+        output::warn(
+            "Warning: without --passphrase-file, whoever reads the backup's file has the keys to its volumes.",
+        );
+    }
     match (&options.target, options.every, options.local) {
         (Some(target), None, _) => return save(layout, target, &options, passphrase.as_deref()).await,
         (Some(target), Some(every), _) => {
@@ -164,7 +174,8 @@ pub async fn backup(layout: &Layout, options: Options) -> Result<()> {
             }
             let passphrase_file = options.access.passphrase_file.as_deref().and_then(s3::lasting);
             let mount_point = shelf.mount_point();
-            Schedule { shelf, every, keep: options.keep, passphrase, passphrase_file, mount_point }
+            let (keep, periods, volumes) = (options.keep, options.periods, options.volumes());
+            Schedule { shelf, every, keep, passphrase, passphrase_file, mount_point, periods, volumes }
                 .begin(layout)
                 .await?;
         }
@@ -189,12 +200,21 @@ fn end_with(supervisor: i32) -> Result<()> {
 
 async fn save(layout: &Layout, target: &str, options: &Options, passphrase: Option<&str>) -> Result<()> {
     let (shelf, name) = Shelf::of_file(target, &options.access.s3)?;
+    let _alone = options.volumes.then(|| workspace::lock(layout)).transpose()?;
     if shelf.names(name).await?.iter().any(|taken| taken == name) {
         return Err(Error::new(format!("{target} exists already")).hint("name another file"));
     }
+    // The volumes come first, so that the store has the claims of all of them.
+    let contents = match options.volumes() {
+        Some(settings) => {
+            volumes::take(layout, &Objects::open(&shelf)?, &Series::open(layout, "manual", passphrase)?, name, settings)
+                .await?
+        }
+        None => volumes::count_left_out(layout).await,
+    };
     let present =
         if options.allow_stale { Present::even_if_stale(layout).await } else { Present::confirmed(layout).await }?;
-    let taken = take::take(layout, &present, passphrase).await?;
+    let taken = take::take(layout, &present, passphrase, Some(&contents)).await?;
     shelf.put(name, &taken.file).await?;
     taken.warn_of_missing();
     if let Some(flaw) = taken.flaw {
@@ -204,16 +224,21 @@ async fn save(layout: &Layout, target: &str, options: &Options, passphrase: Opti
     if present.may_be_stale {
         say!("Warning: {STALE}.");
     }
-    say!("Saved {target}. It holds the cluster's keys and Secrets. To use it: keelson restore {}", quoted(target));
+    contents.announce(layout, target).await?;
+    let flag = if passphrase.is_some() { " --passphrase-file FILE" } else { "" };
+    say!(
+        "Saved {target}. It holds the cluster's keys and Secrets. To use it: keelson restore {}{flag}",
+        quoted(target)
+    );
     Ok(())
 }
 
 async fn check(layout: &Layout, location: &str, options: &Options) -> Result<()> {
-    let (shelf, name) = Shelf::of_file(location, &options.access.s3)?;
+    let source = Source::find(location, &options.access, None).await?;
     if let Some(directory) = options.extract.as_ref().filter(|directory| directory.exists()) {
         return Err(Error::new(format!("{} exists already", directory.display())).hint("name a new directory"));
     }
-    let workspace = verify::open(layout, &shelf, name, options.access.passphrase()?.as_deref()).await?;
+    let workspace = source.open(layout).await?;
     let verified = verify::unpacked(&Layout::new(workspace.path()))?;
     output::lines(&verified.lines)?;
     if let Some(directory) = &options.extract {
@@ -221,6 +246,7 @@ async fn check(layout: &Layout, location: &str, options: &Options) -> Result<()>
         relocate::copy_contents(&workspace.path(), directory)?;
         output::lines([format!("Extracted: {}, with the cluster's keys; delete it afterwards", directory.display())])?;
     }
+    parts::verify(&source.shelf, &Contents::of_unpacked(&workspace.path())?).await?;
     if verified.may_be_stale {
         return Err(Error::new(format!("{location} is whole, but it may be stale: {STALE}"))
             .hint("it can be restored, if there is no better one"));

@@ -6,15 +6,17 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use keelson_cli::{Error, Result, say};
-use keelson_supervisor::backup::{Shelf, archive, contents, verify};
+use keelson_cli::{Error, Result, output, say};
+use keelson_supervisor::backup::volumes::Contents;
+use keelson_supervisor::backup::{archive, contents, verify};
 use keelson_supervisor::cluster::{self, Cluster, Layout, Mark, Network};
 use keelson_supervisor::files::{self, relocate};
 use keelson_supervisor::incarnation::{self, Cause, Serving, Signed, number};
 use keelson_supervisor::processes::{self, supervisor};
 use keelson_supervisor::{keys, machine};
 
-use super::{Access, fit, put_back, trial};
+use super::source::{Access, Source};
+use super::{fit, parts, put_back, trial};
 use crate::host::slot;
 use crate::{config, store};
 
@@ -26,9 +28,13 @@ const STILL_RUNS: &str = "to look at the backup beside it, add --trial; to put t
 #[group(id = "restore")]
 #[command(mut_arg("allow_overlap", |flag| flag.hide(true)))]
 pub struct RestoreOptions {
-    /// A file of `keelson backup`, or s3://BUCKET/KEY
+    /// A file of `keelson backup`, or s3://BUCKET/KEY; with --at a directory or s3://BUCKET/PREFIX
     #[arg(value_name = "LOCATION")]
     target: String,
+
+    /// Take the last scheduled backup until this time, such as now, 3d or 2026-01-02
+    #[arg(long, value_name = "TIME")]
+    at: Option<String>,
 
     #[command(flatten)]
     access: Access,
@@ -51,6 +57,9 @@ pub struct RestoreOptions {
 
     #[command(flatten)]
     addresses: machine::Addresses,
+
+    #[command(flatten)]
+    parts: parts::Options,
 }
 
 fn working_directory(layout: &Layout) -> PathBuf {
@@ -70,11 +79,35 @@ pub fn refuse_half_restored(layout: &Layout) -> Result<()> {
     }
 }
 
-/// Leaves a cluster that `up` takes up.
-pub async fn restore(layout: &Layout, options: &RestoreOptions) -> Result<()> {
+/// It has the location of the backup from which the cluster has been restored, until the volumes are too.
+fn awaited_volumes(layout: &Layout) -> PathBuf {
+    layout.state().join("restoring-volumes")
+}
+
+/// `up` starts the cluster.
+pub async fn restore(layout: &Layout, options: &RestoreOptions, up: impl Future<Output = Result<()>>) -> Result<()> {
     machine::need_root()?;
-    let (shelf, name) = Shelf::of_file(&options.target, &options.access.s3)?;
-    let passphrase = options.access.passphrase()?;
+    let source = Source::find(&options.target, &options.access, options.at.as_deref()).await?;
+    if options.parts.names_a_part() {
+        return parts::restore(layout, &source, &options.parts, false).await;
+    }
+    let are_awaited = || files::text(&awaited_volumes(layout)).is_ok_and(|location| location == source.location());
+    let starts_over = options.trial || (options.replace && !has_processes(layout));
+    if layout.cluster_file().exists() && are_awaited() && !starts_over {
+        say!("The cluster is restored already. Its volumes follow.");
+    } else {
+        restore_cluster(layout, &source, options).await?;
+    }
+    up.await?;
+    if are_awaited() {
+        parts::restore(layout, &source, &options.parts, options.node_name.is_some() && !options.force).await?;
+    }
+    files::remove(&awaited_volumes(layout))
+}
+
+/// Leaves a cluster that `up` takes up.
+async fn restore_cluster(layout: &Layout, source: &Source, options: &RestoreOptions) -> Result<()> {
+    let Source { shelf, name, passphrase } = source;
     let _alone = files::lock(&layout.configuration())?;
     let root = layout.root().display();
     if layout.cluster_file().exists() && !options.replace {
@@ -98,6 +131,7 @@ pub async fn restore(layout: &Layout, options: &RestoreOptions) -> Result<()> {
         verify::require_plain_files(draft.root())?;
         let foreign = || Error::new(format!("{} was not made by `keelson backup`", options.target));
         let backed_up = Cluster::load(&draft)?.filter(Cluster::is_server).ok_or_else(foreign)?;
+        let volumes = Contents::of_unpacked(draft.root())?;
         let prepared = match options.trial {
             true => prepare_trial(layout, &draft, backed_up)?,
             false => prepare(layout, &draft, backed_up, options).await?,
@@ -105,9 +139,9 @@ pub async fn restore(layout: &Layout, options: &RestoreOptions) -> Result<()> {
         if options.replace {
             keep_configuration(layout)?;
         }
-        Ok(prepared)
+        Ok((prepared, volumes))
     };
-    let Prepared { backed_up, cluster, _reserved } = match prepared.await {
+    let (Prepared { backed_up, cluster, _reserved }, volumes) = match prepared.await {
         Ok(prepared) => prepared,
         Err(error) if was_cut_short => return Err(error),
         Err(error) => {
@@ -134,6 +168,12 @@ pub async fn restore(layout: &Layout, options: &RestoreOptions) -> Result<()> {
     incarnation::append(layout, Vec::new())?;
     if !cluster.is_trial {
         config::drop_outdated_keys(layout, &backed_up, &cluster)?;
+    }
+    if cluster.is_trial || volumes.records.is_empty() {
+        volumes.left_out.iter().for_each(output::warn);
+        files::remove(&awaited_volumes(layout))?;
+    } else {
+        files::write(&awaited_volumes(layout), source.location().as_bytes(), 0o600)?;
     }
     cluster.save(layout)?;
     say!("Restored {}.", options.target);

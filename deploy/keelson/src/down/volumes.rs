@@ -31,7 +31,7 @@ pub async fn confirm_purge(
         Some(claim) => format!("    {}  (PersistentVolumeClaim {claim})", path.display()),
         None => format!("    {}", path.display()),
     };
-    let mut lines = vec![format!("The purge deletes the data of {} volume(s), which no backup has:", doomed.len())];
+    let mut lines = vec![format!("The purge deletes the data of {} volume(s):", doomed.len())];
     lines.extend(doomed.iter().map(line));
     if is_confirmed || !std::io::stdin().is_terminal() || !std::io::stderr().is_terminal() {
         lines.iter().for_each(|line| say!("{line}"));

@@ -1,7 +1,8 @@
 //! A backup's form: a gzipped tar, sealed if there is a passphrase.
 //!
 //! Format 1 has the configuration directory and the store's snapshot. Format 2 adds the [`Index`], the manifests and the files that
-//! the configuration names elsewhere. It only adds entries, so a release that knows format 1 restores that part of it.
+//! the configuration names elsewhere. It only adds entries, so a release that knows format 1 restores that part of it. In the
+//! same way, a release that does not know the list of [volumes](super::volumes) restores the objects.
 
 use std::collections::BTreeSet;
 use std::fs::File;

@@ -12,7 +12,7 @@ use keelson_process::{Backoff, next_poll};
 
 use super::present::Present;
 use super::report::{self, Kind, Report};
-use super::schedule::{self, Schedule};
+use super::schedule::{self, Partial, Schedule};
 use super::{local, workspace};
 use crate::cluster::{Cluster, Layout};
 use crate::{files, keys};
@@ -20,6 +20,8 @@ use crate::{files, keys};
 const POLL: Duration = Duration::from_secs(2);
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(4), Duration::from_secs(60));
 const LONGEST: Duration = Duration::from_secs(2 * 3600);
+/// A copy that stalls is ended much sooner, and one that is cut off here goes on in the next backup.
+const LONGEST_WITH_VOLUMES: Duration = Duration::from_secs(48 * 3600);
 pub const OVERDUE: Duration = Duration::from_secs(15 * 60);
 /// After this long, a Lease that somebody has deleted is put back.
 const RESYNC: Duration = Duration::from_secs(600);
@@ -56,6 +58,7 @@ async fn keep_kind(layout: &Layout, node: &str, kind: Kind) {
     let (mut progress, mut running) = (Progress::default(), None::<(Instant, BoxFuture<'_, Outcome>)>);
     let (mut seen, mut report, mut every) = (Vec::new(), None, Duration::ZERO);
     let (mut saved, mut published) = (None, None::<(Option<Report>, Instant)>);
+    let (mut partial, mut time_to_copy) = (None::<Partial>, Duration::ZERO);
     loop {
         let current = stamps(layout, kind);
         if current != seen {
@@ -65,16 +68,26 @@ async fn keep_kind(layout: &Layout, node: &str, kind: Kind) {
                 progress = Progress::default();
             }
             (seen, report, every, progress.checked) = (current, now, interval(layout, kind), None);
+            if kind == Kind::Scheduled {
+                partial = files::json(&Partial::file(layout));
+                time_to_copy = Schedule::load(layout).ok().flatten().map_or(Duration::ZERO, |it| it.time_to_copy());
+            }
         }
         if let Some(report) = &mut report {
             let is_due = match kind {
                 Kind::Local => progress.checked.is_none_or(|at| at.elapsed() >= every / CHECKS),
-                Kind::Scheduled => schedule::time_since(report.last_good) >= every,
+                Kind::Scheduled => match &partial {
+                    Some(partial) => partial.is_next_due(every),
+                    None => schedule::time_since(report.last_good) >= every,
+                },
             };
             if progress.wants_attempt(is_due, Instant::now()) && running.is_none() {
-                running = Some((Instant::now(), attempt(layout, kind).boxed()));
+                let longest = if time_to_copy.is_zero() { LONGEST } else { LONGEST_WITH_VOLUMES };
+                running = Some((Instant::now(), attempt(layout, kind, longest).boxed()));
             }
-            report.problem = progress.problem(Instant::now());
+            let copying = running.as_ref().map_or(Duration::ZERO, |(started, _)| started.elapsed().min(time_to_copy));
+            let is_partial = || Some(format!("are partial: {:.MAX_ERROR_CHARS$}", partial.as_ref()?.flaw));
+            report.problem = progress.problem(Instant::now() - copying).or_else(is_partial);
         }
         if saved.as_ref() != Some(&report) && report::save(layout, kind, report.as_ref()).is_ok() {
             saved = Some(report.clone());
@@ -109,7 +122,7 @@ fn stamps(layout: &Layout, kind: Kind) -> Vec<Option<String>> {
             let credentials = [layout.pki().join(keys::KEYRING), layout.pki_file("ca", "crt")];
             [[local::Settings::file(layout), local::directory(layout)], credentials].concat()
         }
-        Kind::Scheduled => vec![layout.backup_schedule(), schedule::last_file(layout)],
+        Kind::Scheduled => vec![layout.backup_schedule(), schedule::last_file(layout), Partial::file(layout)],
     };
     paths.iter().map(|path| files::stamp(path)).collect()
 }
@@ -130,7 +143,7 @@ fn interval(layout: &Layout, kind: Kind) -> Duration {
     every.unwrap_or_default().unsigned_abs()
 }
 
-async fn attempt(layout: &Layout, kind: Kind) -> Outcome {
+async fn attempt(layout: &Layout, kind: Kind, longest: Duration) -> Outcome {
     const NO_QUORUM: &str = "the store has no quorum";
     // The first one is to have the cluster as `up` leaves it.
     if kind == Kind::Local && workspace::try_lock(&layout.configuration()).is_none() {
@@ -139,18 +152,18 @@ async fn attempt(layout: &Layout, kind: Kind) -> Outcome {
     if Present::confirmed(layout).await.is_err() {
         return Outcome::Postponed(NO_QUORUM);
     }
-    match run(layout, kind).await {
+    match run(layout, kind, longest).await {
         Ok(()) => Outcome::Done,
         Err(_) if Present::confirmed(layout).await.is_err() => Outcome::Postponed(NO_QUORUM),
         Err(error) => Outcome::Failed(error.to_string().chars().take(MAX_ERROR_CHARS).collect()),
     }
 }
 
-async fn run(layout: &Layout, kind: Kind) -> Result<()> {
+async fn run(layout: &Layout, kind: Kind, longest: Duration) -> Result<()> {
     let mut command = tokio::process::Command::new("/proc/self/exe");
     command.args(["backup", if kind == Kind::Local { "--local=due" } else { "--now" }]);
     command.arg(format!("--supervisor={}", std::process::id())).arg("--root").arg(layout.root()).kill_on_drop(true);
-    let output = in_time("take a backup", LONGEST, command.output()).await?;
+    let output = in_time("take a backup", longest, command.output()).await?;
     let [said, errors] = [&output.stdout, &output.stderr].map(|text| String::from_utf8_lossy(text));
     if output.status.success() {
         said.lines().chain(errors.lines()).for_each(|line| tracing::info!(kind = kind.name(), "{line}"));

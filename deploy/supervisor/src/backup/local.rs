@@ -152,7 +152,7 @@ pub async fn update(layout: &Layout, anyway: bool) -> Result<Option<PathBuf>> {
     }
     let workspace = Workspace::in_state(layout, take::working_bytes(&present, 2) + 2 * contents.bytes)?;
     drop(contents);
-    let taken = take::take_in(workspace, layout, &present, None, fingerprint).await?.verified()?;
+    let taken = take::take_in(workspace, layout, &present, None, fingerprint, None).await?.verified()?;
     let bytes = taken.file.metadata().map_err(|error| Error::file("read", &taken.file, error))?.len();
     if bytes > settings.max_bytes {
         let what = format!("a backup takes {} KiB, which is more than local backups may take", bytes >> 10);

@@ -4,15 +4,18 @@ pub mod archive;
 pub mod automatic;
 pub mod contents;
 pub mod local;
+pub mod objects;
 mod present;
 mod references;
 pub mod report;
+pub mod retention;
 pub mod s3;
 pub mod schedule;
 mod shelf;
 pub mod snapshot;
 pub mod take;
 pub mod verify;
+pub mod volumes;
 pub mod workspace;
 
 pub use archive::{Index, Missing};

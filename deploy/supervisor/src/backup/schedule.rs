@@ -7,14 +7,18 @@ use jiff::{SignedDuration, Timestamp};
 use keelson_cli::{Error, Result, output};
 use serde::{Deserialize, Serialize};
 
+use super::objects::Objects;
 use super::present::Present;
+use super::retention::{self, Extent, Name, PREFIX, Periods};
 use super::shelf::Shelf;
+use super::volumes::{self, Contents, Series};
 use super::{take, workspace};
 use crate::cluster::{Cluster, Layout};
 use crate::files;
 
 /// After so many deletions that fail, the others wait for the next backup.
 const MAX_FAILED_DELETIONS: usize = 10;
+const RETRY_PARTIAL: Duration = Duration::from_secs(15 * 60);
 
 #[derive(Serialize, Deserialize)]
 pub struct Schedule {
@@ -28,6 +32,30 @@ pub struct Schedule {
     /// Of the directory, when the schedule was set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mount_point: Option<PathBuf>,
+    #[serde(default)]
+    pub periods: Periods,
+    /// A schedule of an earlier release copies none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub volumes: Option<volumes::Settings>,
+}
+
+/// What is noted while the last backup is a partial one.
+#[derive(Serialize, Deserialize)]
+pub struct Partial {
+    time: Timestamp,
+    pub flaw: String,
+    is_repeated: bool,
+}
+
+impl Partial {
+    pub fn file(layout: &Layout) -> PathBuf {
+        workspace::state(layout).join("partial.json")
+    }
+
+    /// A backup pauses pods, so only one is taken early, in case a node was just restarting.
+    pub fn is_next_due(&self, every: Duration) -> bool {
+        time_since(Some(self.time)) >= if self.is_repeated { every } else { every.min(RETRY_PARTIAL) }
+    }
 }
 
 /// Holds the time of the last one that succeeded.
@@ -46,13 +74,12 @@ pub fn time_since(last: Option<Timestamp>) -> Duration {
 
 /// What the names of this server's backups begin with. Several servers may share a shelf.
 fn beginning(layout: &Layout) -> Result<String> {
-    Ok(format!("keelson_{}_", Cluster::demand(layout)?.node_names()[0]))
+    Ok(format!("{PREFIX}{}_", Cluster::demand(layout)?.node_names()[0]))
 }
 
 /// None for a file that is no automatic backup.
 fn number(name: &str) -> Option<u32> {
-    let parts: Vec<&str> = name.strip_suffix("Z.backup")?.split('_').collect();
-    if let ["keelson", _node, number, _time] = parts[..] { number.parse().ok() } else { None }
+    Name::parse(name).map(|name| name.number)
 }
 
 impl Schedule {
@@ -64,11 +91,19 @@ impl Schedule {
         serde_json::from_str(&files::text(&file)?).map_err(|error| Error::file("read", &file, error.into()))
     }
 
-    /// It counts only if its first backup succeeds.
+    /// It counts only if its first backup is stored.
     pub async fn begin(&self, layout: &Layout) -> Result<()> {
-        self.take(layout).await?;
+        let _alone = workspace::lock(layout)?;
+        let (name, contents) = self.take(layout).await?;
         let text = serde_json::to_vec_pretty(self).map_err(|error| Error::tried("keep the schedule", error))?;
-        files::write(&layout.backup_schedule(), &text, 0o600)
+        files::write(&layout.backup_schedule(), &text, 0o600)?;
+        let announced = contents.announce(layout, &self.shelf.location(&name)).await;
+        announced.inspect_err(|_| output::warn("The schedule is set all the same."))
+    }
+
+    /// A backup with volumes may take until the next one would be due before it counts as late.
+    pub fn time_to_copy(&self) -> Duration {
+        self.volumes.map_or(Duration::ZERO, |_| self.every.unsigned_abs())
     }
 
     /// The oldest first.
@@ -89,29 +124,65 @@ impl Schedule {
         }
     }
 
-    /// Returns the new backup's name.
-    async fn take(&self, layout: &Layout) -> Result<String> {
-        let _alone = files::lock(&workspace::state(layout))?;
+    /// Returns the new backup's name and its volumes. The caller holds the lock.
+    async fn take(&self, layout: &Layout) -> Result<(String, Contents)> {
+        Present::confirmed(layout).await?;
+        let mut names = self.taken(layout).await?;
+        let next = names.last().and_then(|name| number(name)).unwrap_or(0).saturating_add(1);
+        let Some(settings) = self.volumes else {
+            let contents = volumes::count_left_out(layout).await;
+            return Ok((self.store(layout, next, &contents, &mut names).await?, contents));
+        };
+        let series = Series::open(layout, "scheduled", self.passphrase.as_deref())?;
+        let (objects, tag) = (Objects::open(&self.shelf)?, |number: u32| format!("{number:08}"));
+        let contents = volumes::take(layout, &objects, &series, &tag(next), settings).await?;
+        let stored = self.store(layout, next, &contents, &mut names).await;
+        // This also runs after a failure: on a full disk, the user makes room by deleting the files of old backups.
+        let kept_tags = names.iter().filter_map(|name| number(name)).chain([next]).map(tag).collect();
+        if let Err(error) = volumes::expire(&objects, &series, &kept_tags, stored.is_ok().then_some(&contents)).await {
+            output::warn(format_args!(
+                "Warning: the data of older backups stays, and is tried again after the next one: {error}"
+            ));
+        }
+        Ok((stored?, contents))
+    }
+
+    /// Saves the backup's file and deletes those that expire. `names` are those on the shelf, before and after.
+    async fn store(
+        &self,
+        layout: &Layout,
+        number: u32,
+        contents: &Contents,
+        names: &mut Vec<String>,
+    ) -> Result<String> {
         let present = Present::confirmed(layout).await?;
-        let beginning = beginning(layout)?;
-        let before = self.taken(layout).await?;
-        let backup = take::take(layout, &present, self.passphrase.as_deref()).await?.verified()?;
-        let (next, time) =
-            (before.last().and_then(|name| number(name)).unwrap_or(0).saturating_add(1), backup.index.time);
-        let name = format!("{beginning}{next:08}_{}.backup", time.strftime("%Y%m%dT%H%M%SZ"));
+        let backup = take::take(layout, &present, self.passphrase.as_deref(), Some(contents)).await?.verified()?;
+        let (time, flaw) = (backup.index.time, contents.flaws().into_iter().next());
+        let extent =
+            self.volumes.map_or(Extent::Objects, |_| if flaw.is_some() { Extent::Partial } else { Extent::Volumes });
+        let name = Name { number, time, extent }.file(&beginning(layout)?);
         self.shelf.put(&name, &backup.file).await?;
-        files::write(&last_file(layout), time.to_string().as_bytes(), 0o644)?;
+        names.push(name.clone());
+        if let Some(flaw) = flaw {
+            let partial = Partial { time, flaw, is_repeated: Partial::file(layout).exists() };
+            files::write(&Partial::file(layout), &serde_json::to_vec(&partial).expect("texts are always JSON"), 0o600)?;
+        } else {
+            files::remove(&Partial::file(layout))?;
+            files::write(&last_file(layout), time.to_string().as_bytes(), 0o644)?;
+        }
         backup.warn_of_missing();
-        let surplus = before.len().saturating_sub(usize::from(self.keep).saturating_sub(1));
-        self.delete(&before[..surplus]).await;
+        self.delete_expired(names).await;
         Ok(name)
     }
 
     /// A bucket may lock its objects, or let these keys write and not delete. The new backup is none the worse for it.
-    async fn delete(&self, names: &[String]) {
+    async fn delete_expired(&self, names: &mut Vec<String>) {
         let mut errors = Vec::new();
-        for name in names {
-            errors.extend(self.shelf.remove(name).await.err());
+        for expired in retention::expired(names, self.keep, self.periods) {
+            match self.shelf.remove(&expired).await {
+                Ok(()) => names.retain(|name| *name != expired),
+                Err(error) => errors.push(error),
+            }
             if errors.len() >= MAX_FAILED_DELETIONS {
                 break;
             }
@@ -125,18 +196,25 @@ impl Schedule {
 const NONE: &str = "No automatic backups are scheduled. To begin: keelson backup DIRECTORY --every 6h";
 
 pub async fn take_next(layout: &Layout) -> Result<()> {
+    let _alone = workspace::lock(layout)?;
     let schedule = Schedule::load(layout)?.ok_or_else(|| Error::new(NONE))?;
-    let name = schedule.take(layout).await?;
+    let (name, contents) = schedule.take(layout).await?;
+    contents.announce(layout, &schedule.shelf.location(&name)).await?;
     output::show(&format!("Saved {name} in {}.\n", schedule.shelf))
 }
 
 /// Fails if the next one has been due for longer than `grace`.
 pub async fn show(layout: &Layout, grace: Duration) -> Result<()> {
     let Some(schedule) = Schedule::load(layout)? else { return output::show(&format!("{NONE}\n")) };
-    let Schedule { shelf, every, keep, .. } = &schedule;
+    let Schedule { shelf, every, keep, periods: periods @ Periods { days, weeks, months }, .. } = &schedule;
+    let volumes = if schedule.volumes.is_some() { " with volumes" } else { "" };
+    let older = (*periods != Periods::default())
+        .then(|| format!(", and those of {days} days, {weeks} weeks and {months} months"));
+    let heading =
+        format!("Every {every:#}{volumes} to {shelf}, where the last {keep} stay{}:", older.unwrap_or_default());
     let names = schedule.taken(layout).await?;
-    output::lines([format!("Every {every:#} to {shelf}, where the last {keep} stay:")].into_iter().chain(names))?;
-    match time_since(last(layout)).saturating_sub(every.unsigned_abs()) > grace {
+    output::lines([heading].into_iter().chain(names))?;
+    match time_since(last(layout)).saturating_sub(every.unsigned_abs()) > grace + schedule.time_to_copy() {
         true => Err(Error::new("the next backup is overdue").hint("`keelson backup --now` takes it, or says why not")),
         false => Ok(()),
     }

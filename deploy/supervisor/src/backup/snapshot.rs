@@ -1,6 +1,6 @@
 //! The records in a snapshot file of the store. `raftstore snapshot status` has checked the file before it is read here.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fs::File;
 use std::io::{self, BufReader, Read};
 use std::path::Path;
@@ -58,7 +58,22 @@ impl Summary {
     }
 }
 
-/// The revisions of one key come in their order. Returns the snapshot's revision.
+/// Returns the present values of a namespace and of what is in it, apart from what expires by itself, as Events do.
+pub fn of_namespace(file: &Path, namespace: &str) -> Result<Vec<KeyValue>> {
+    let mut pairs: BTreeMap<Bytes, KeyValue> = BTreeMap::new();
+    each_pair(file, |pair| {
+        let steps: Vec<&[u8]> = pair.key.split(|byte| *byte == b'/').collect();
+        let is_its =
+            matches!(steps[..], [_, _, b"namespaces", own] | [_, _, _, .., own, _] if own == namespace.as_bytes());
+        if is_its && pairs.get(&pair.key).is_none_or(|known| known.mod_revision < pair.mod_revision) {
+            pairs.insert(pair.key.clone(), pair);
+        }
+        Ok(())
+    })?;
+    Ok(pairs.into_values().filter(|pair| pair.version != 0 && pair.lease == 0).collect())
+}
+
+/// The revisions of one key come in any order. Returns the snapshot's revision.
 fn each_pair(file: &Path, mut each: impl FnMut(KeyValue) -> io::Result<()>) -> Result<i64> {
     let mut read = || {
         let file = File::open(file)?;
@@ -113,6 +128,9 @@ mod tests {
             ("/registry/secrets/a/rotated", 5, "k8s:enc:secretbox:v1:new:x"),
             ("/registry/configmaps/a/encrypted", 6, "k8s:enc:aesgcm:v1:own:x"),
             ("/registry/configmaps/a/plain", 7, "{}"),
+            ("/registry/configmaps/a/plain", 1, "{}"),
+            ("/registry/namespaces/a", 8, "{}"),
+            ("/registry/configmaps/namespaces/a", 9, "{}"),
         ] {
             let version = i64::from(!value.is_empty());
             let pair = KeyValue { key: key.into(), value: value.into(), mod_revision, version, ..Default::default() };
@@ -134,6 +152,14 @@ mod tests {
         let expected = ["k8s:enc:secretbox:v1:new:", "k8s:enc:secretbox:v1:old:", "plain"];
         assert_eq!(Vec::from_iter(summary.encryption_keys), expected);
         Ok(())
+    }
+
+    #[test]
+    fn a_namespace_has_the_newest_revision_of_each_of_its_objects() {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        std::fs::write(&file, snapshot()).expect("written");
+        let pairs = of_namespace(file.path(), "a").expect("read");
+        assert_eq!(Vec::from_iter(pairs.iter().map(|pair| pair.mod_revision)), [6, 7, 8, 5]);
     }
 
     #[test]

@@ -7,8 +7,9 @@ use jiff::Timestamp;
 use keelson_cli::{Error, Result, output};
 use sha2::{Digest, Sha256};
 
-use super::archive::{self, Index, Missing};
+use super::archive::{self, Entry, Index, Missing};
 use super::present::Present;
+use super::volumes::Contents;
 use super::workspace::{Workspace, temporary};
 use super::{contents, snapshot, verify};
 use crate::cluster::{Cluster, Layout};
@@ -39,14 +40,19 @@ pub fn credentials(layout: &Layout) -> Result<String> {
     Ok(format!("{}-{}", keys::load(layout)?.generation, hex::encode(&authorities[..8])))
 }
 
-pub async fn take(layout: &Layout, present: &Present, passphrase: Option<&str>) -> Result<Taken> {
+pub async fn take(
+    layout: &Layout,
+    present: &Present,
+    passphrase: Option<&str>,
+    volumes: Option<&Contents>,
+) -> Result<Taken> {
     let workspace = Workspace::anywhere(layout, working_bytes(present, 3))?;
-    take_in(workspace, layout, present, passphrase, String::new()).await
+    take_in(workspace, layout, present, passphrase, String::new(), volumes).await
 }
 
 /// For an upgrade, which may be what mends the cluster: whatever the store has, verified or not.
 pub async fn take_as_it_is(layout: &Layout) -> Result<Taken> {
-    take(layout, &Present::even_if_stale(layout).await?, None).await
+    take(layout, &Present::even_if_stale(layout).await?, None, None).await
 }
 
 pub async fn take_in(
@@ -55,9 +61,10 @@ pub async fn take_in(
     present: &Present,
     passphrase: Option<&str>,
     fingerprint: String,
+    volumes: Option<&Contents>,
 ) -> Result<Taken> {
     let [plain, sealed, opened] = ["plain", "sealed", "opened"].map(|name| workspace.path().join(name));
-    let index = save(layout, present, fingerprint, &plain).await?;
+    let index = save(layout, present, fingerprint, volumes, &plain).await?;
     if let Some(passphrase) = passphrase {
         let seal = || {
             let mut draft = temporary(&sealed)?;
@@ -74,7 +81,13 @@ pub async fn take_in(
     Ok(Taken { file, index, flaw, _workspace: workspace })
 }
 
-async fn save(layout: &Layout, present: &Present, fingerprint: String, file: &Path) -> Result<Index> {
+async fn save(
+    layout: &Layout,
+    present: &Present,
+    fingerprint: String,
+    volumes: Option<&Contents>,
+    file: &Path,
+) -> Result<Index> {
     let snapshot = file.with_file_name(archive::SNAPSHOT);
     let mut obstacle = None;
     for _ in 0..ATTEMPTS {
@@ -88,7 +101,7 @@ async fn save(layout: &Layout, present: &Present, fingerprint: String, file: &Pa
             continue;
         }
         let cluster = Cluster::demand(layout)?;
-        let (contents, keyring) = (contents::read(layout, &cluster)?, keys::load(layout)?);
+        let (mut contents, keyring) = (contents::read(layout, &cluster)?, keys::load(layout)?);
         // A rotation between the snapshot and the copy of the keys could drop the key that the snapshot's Secrets need.
         if credentials(layout)? != before {
             let error = Error::new("the cluster's keys keep changing");
@@ -109,6 +122,12 @@ async fn save(layout: &Layout, present: &Present, fingerprint: String, file: &Pa
             credentials: before,
             fingerprint,
         };
+        let listed = volumes.map(|volumes| serde_json::to_vec(volumes).expect("objects are always JSON"));
+        contents.entries.extend(listed.map(|json| Entry {
+            path: Contents::FILE.into(),
+            mode: 0o600,
+            content: Some(json),
+        }));
         archive::pack(&index, &contents.entries, &snapshot, file).map_err(|error| Error::file("write", file, error))?;
         return files::remove(&snapshot).map(|()| index);
     }

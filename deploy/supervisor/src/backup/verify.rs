@@ -10,8 +10,10 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use jiff::Timestamp;
 use keelson_cli::{Error, Result};
+use keelson_objects::meta;
 use keelson_wire::mvccpb::KeyValue;
 use serde::Deserialize;
+use serde_json::Value;
 
 use super::archive::{self, Index, Missing};
 use super::shelf::Shelf;
@@ -23,6 +25,8 @@ use crate::{files, keys, machine, pki};
 
 /// An opened backup is seldom more than so many times as large as its file.
 const EXPANSION: u64 = 12;
+const NO_CONFIGURATION: &str =
+    "it lacks the API server's encryption configuration, without which its Secrets cannot be read";
 
 pub struct Verified {
     pub time: Timestamp,
@@ -41,6 +45,7 @@ struct Decryption {
     unchecked: u64,
     unreadable: u64,
     reasons: Vec<String>,
+    objects: Vec<String>,
 }
 
 pub async fn stored(layout: &Layout, shelf: &Shelf, name: &str, passphrase: Option<&str>) -> Result<Verified> {
@@ -74,8 +79,7 @@ pub fn unpacked(backup: &Layout) -> Result<Verified> {
     let summary = snapshot::summary(&file)?;
     let authority = pki::verify(backup)?;
     keys::verify(backup)?;
-    let lacking = "it lacks the API server's encryption configuration, without which its Secrets cannot be read";
-    let config = encryption_config(backup, &cluster, index.as_ref()).ok_or_else(|| Error::new(lacking))?;
+    let config = encryption_config(backup, &cluster, index.as_ref()).ok_or_else(|| Error::new(NO_CONFIGURATION))?;
     let secrets = decrypt(&file, &summary, &config)?;
     // Format 1 has no time but that of the snapshot's file.
     let written = file.metadata().and_then(|file| file.modified()).ok().and_then(|time| time.try_into().ok());
@@ -140,15 +144,52 @@ fn encryption_config(backup: &Layout, cluster: &Cluster, index: Option<&Index>) 
     [Some(held), index.is_none().then(|| path.to_owned())].into_iter().flatten().find(|file| file.is_file())
 }
 
+/// Returns a namespace of an unpacked backup, and the objects in it.
+pub fn objects_of_namespace(backup: &Layout, namespace: &str) -> Result<Vec<Value>> {
+    require_plain_files(backup.root())?;
+    let config = encryption_config(backup, &Cluster::demand(backup)?, Index::of_unpacked(backup.root())?.as_ref());
+    let pairs = snapshot::of_namespace(&backup.root().join(archive::SNAPSHOT), namespace)?;
+    let each = |send: &mut Sink<'_>| {
+        pairs.into_iter().try_for_each(send).map_err(|error| Error::tried("run apiserver", error))
+    };
+    let decryption = check_encryption(&config.ok_or_else(|| Error::new(NO_CONFIGURATION))?, &["--objects"], each)?;
+    if decryption.unchecked > 0 {
+        return Err(Error::new("its Secrets need a KMS plugin that does not respond on this machine"));
+    }
+    let parsed = decryption.objects.iter().map(|json| serde_json::from_str(json)).collect::<Result<Vec<Value>, _>>();
+    let mut objects = parsed.map_err(|error| Error::tried("read an object of the backup", error))?;
+    // The key of a cluster-scoped custom resource has its plural where others have their namespace.
+    objects.retain(|it| {
+        meta::namespace(it) == namespace || (meta::api_version(it), meta::kind(it)) == ("v1", "Namespace")
+    });
+    Ok(objects)
+}
+
 /// Says how many Secrets of a snapshot can be read, and fails if one cannot.
 pub fn decrypt(snapshot: &Path, summary: &Summary, config: &Path) -> Result<String> {
+    Ok(match check_encryption(config, &[], |send| summary.each_secret(snapshot, send))? {
+        Decryption { unchecked: 0, readable, .. } => format!("all {readable} can be read"),
+        Decryption { unchecked, readable, .. } => {
+            format!("{readable} can be read; {unchecked} are not checked, since their KMS plugin does not respond")
+        }
+    })
+}
+
+type Sink<'a> = dyn FnMut(KeyValue) -> std::io::Result<()> + 'a;
+
+fn check_encryption(
+    config: &Path,
+    flags: &[&str],
+    each: impl FnOnce(&mut Sink<'_>) -> Result<()>,
+) -> Result<Decryption> {
     let failed = |error| Error::tried("run apiserver", error);
     let mut command = Command::new(machine::component("apiserver")?);
-    command.arg("check-encryption").arg(config).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    command.arg("check-encryption").arg(config).args(flags);
+    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().map_err(failed)?;
     let mut input = BufWriter::new(child.stdin.take().expect("it is a pipe"));
-    let send = |pair: KeyValue| writeln!(input, "{} {}", STANDARD.encode(&pair.key), STANDARD.encode(&pair.value));
-    let sent = summary.each_secret(snapshot, send).and_then(|()| input.flush().map_err(failed));
+    let mut send = |pair: KeyValue| writeln!(input, "{} {}", STANDARD.encode(&pair.key), STANDARD.encode(&pair.value));
+    let sent = each(&mut send).and_then(|()| input.flush().map_err(failed));
     drop(input);
     let output = child.wait_with_output().map_err(failed)?;
     if !output.status.success() {
@@ -157,10 +198,7 @@ pub fn decrypt(snapshot: &Path, summary: &Summary, config: &Path) -> Result<Stri
     sent?;
     let result = serde_json::from_slice(&output.stdout).map_err(|error| failed(error.into()))?;
     match result {
-        Decryption { unreadable: 0, unchecked: 0, readable, .. } => Ok(format!("all {readable} can be read")),
-        Decryption { unreadable: 0, unchecked, readable, .. } => {
-            Ok(format!("{readable} can be read; {unchecked} are not checked, since their KMS plugin does not respond"))
-        }
+        Decryption { unreadable: 0, .. } => Ok(result),
         Decryption { unreadable, reasons, .. } => {
             Err(Error::new(format!("{unreadable} object(s) cannot be decrypted")).listing(reasons))
         }

@@ -17,9 +17,17 @@ pub struct Workspace {
     _owned: Flock<File>,
 }
 
-/// What backups keep between two runs. Its lock is held while the next scheduled one is taken.
+/// What backups keep between two runs.
 pub fn state(layout: &Layout) -> PathBuf {
     layout.state().join("backup")
+}
+
+/// It is held during a scheduled backup, and during all work on the repositories of volumes.
+pub fn lock(layout: &Layout) -> Result<Flock<File>> {
+    if state(layout).exists() && try_lock(&state(layout)).is_none() {
+        keelson_cli::output::warn("Waiting for another backup or restore on this server ...");
+    }
+    files::lock(&state(layout))
 }
 
 fn parent(layout: &Layout) -> PathBuf {

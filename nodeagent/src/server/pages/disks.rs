@@ -18,7 +18,8 @@ use crate::machine::readings::status_within;
 use crate::pods::state_file;
 use crate::runtime::{ContainerFilter, Space};
 use crate::spec;
-use crate::untrusted::{FILE_SYSTEM_TIMEOUT, await_response};
+use crate::untrusted::{FILE_SYSTEM_TIMEOUT, await_response, blocking_within};
+use crate::volumes::directories::Directories;
 use crate::volumes::{self, claimed};
 
 const SERVES_FOR: Duration = Duration::from_secs(10);
@@ -79,24 +80,24 @@ impl FileSystem {
 }
 
 #[derive(Default)]
-pub struct Gauge {
-    last: Arc<Mutex<Arc<Disks>>>,
+pub struct Gauge<T> {
+    last: Arc<Mutex<Arc<T>>>,
     /// Held by who measures: until when the last measurement serves.
     turn: Arc<tokio::sync::Mutex<Option<Instant>>>,
 }
 
-impl Gauge {
-    pub async fn read(&self, context: &Context, pods: Vec<Arc<Pod>>) -> Arc<Disks> {
+impl<T: Send + Sync + 'static> Gauge<T> {
+    pub async fn read(&self, measure: impl Future<Output = Option<T>> + Send + 'static) -> Arc<T> {
         let renewal = async {
             let mut turn = self.turn.clone().lock_owned().await;
             if turn.is_some_and(|until| Instant::now() < until) {
                 return;
             }
-            let (context, last) = (context.clone(), self.last.clone());
+            let last = self.last.clone();
             let measuring = tokio::spawn(async move {
                 let begun = Instant::now();
-                if let Some(disks) = measure(context, pods).await {
-                    *last.lock() = Arc::new(disks);
+                if let Some(measured) = measure.await {
+                    *last.lock() = Arc::new(measured);
                 }
                 *turn = Some(Instant::now() + (begun.elapsed() * THRIFT).clamp(SERVES_FOR, SERVES_AT_MOST));
             });
@@ -107,7 +108,19 @@ impl Gauge {
     }
 }
 
-async fn measure(context: Context, pods: Vec<Arc<Pod>>) -> Option<Disks> {
+/// Returns the bytes that each local volume takes, by its name.
+pub async fn measure_directories(context: Context) -> Option<HashMap<String, u64>> {
+    let folder = Directories::new(&context.node.root_dir, &context.node.name).folder();
+    let list = move || std::fs::read_dir(folder)?.collect::<std::io::Result<Vec<_>>>();
+    let mut used = HashMap::new();
+    for entry in blocking_within("the folder of the volumes", FILE_SYSTEM_TIMEOUT, list).await.flatten().ok()? {
+        let space = Space::measure(entry.path()).await;
+        used.extend(space.map(|space| (entry.file_name().display().to_string(), space.bytes)));
+    }
+    Some(used)
+}
+
+pub async fn measure(context: Context, pods: Vec<Arc<Pod>>) -> Option<Disks> {
     let (runtime, root) = (&context.runtime, &context.node.root_dir);
     let images = runtime.images().await.ok()?.iter().map(|image| image.size).sum();
     let of_logs = FileSystem::at(runtime.log_directory()).await;

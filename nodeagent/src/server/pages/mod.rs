@@ -14,6 +14,7 @@ mod summary;
 mod texts;
 mod traces;
 
+use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -28,7 +29,7 @@ use tonic::body::Body;
 use crate::context::Context;
 use crate::pods::dispatcher::Directory;
 use crate::usage::Meter;
-use disks::Gauge;
+use disks::{Disks, Gauge};
 use permission::Authorizer;
 use sample::Sample;
 
@@ -41,7 +42,8 @@ pub struct Pages {
     directory: Directory,
     authorizer: Authorizer,
     meter: Arc<Meter>,
-    gauge: Gauge,
+    gauge: Gauge<Disks>,
+    directories: Gauge<HashMap<String, u64>>,
     /// Where the machine's logs lie.
     logs: PathBuf,
     traces: Option<PathBuf>,
@@ -56,6 +58,7 @@ impl Pages {
             directory,
             meter,
             gauge: Gauge::default(),
+            directories: Gauge::default(),
             logs,
             traces,
         }
@@ -83,7 +86,7 @@ impl Pages {
     async fn page(&self, path: &str) -> Result<Option<(&'static str, String)>, BoxError> {
         let context = &self.context;
         let sample = || Sample::take(context, self.directory.all());
-        let disks = || self.gauge.read(context, self.directory.all());
+        let disks = || self.gauge.read(disks::measure(context.clone(), self.directory.all()));
         Ok(Some(match path {
             "/healthz" | "/healthz/ping" | "/healthz/log" | "/healthz/syncloop" => (PLAIN, "ok".to_owned()),
             "/pods" | "/runningpods" => (JSON, self.pods().to_string()),
@@ -99,6 +102,9 @@ impl Pages {
                 let (context, sample, pods) = (context.clone(), sample().await?, self.directory.all());
                 let page = move || groups::read(&context, &sample, &pods).map(|groups| cadvisor::of(&sample, &groups));
                 (METRICS, tokio::task::spawn_blocking(page).await??)
+            }
+            "/stats/volumes" => {
+                (JSON, json!(self.directories.read(disks::measure_directories(context.clone())).await).to_string())
             }
             "/stats/summary" => {
                 let (disks, rates) = (disks().await, self.meter.measure(context).await?);

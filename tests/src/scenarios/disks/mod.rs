@@ -1,5 +1,6 @@
 //! Machines whose disks lose what was not synced, change what was written, or are not there.
 
+mod backups;
 mod claims;
 mod damage;
 mod deleted_claims;
@@ -21,17 +22,24 @@ use crate::harness::{
     kept_logs, self_checking,
 };
 
-pub const SCENARIOS: [Scenario<World>; 6] = [
+pub const SCENARIOS: [Scenario<World>; 10] = [
     Scenario::apart("disks-power-cuts", || power_cuts::a_few(0)),
     Scenario::apart("disks-power-cuts-on-xfs", || power_cuts::a_few(1)).slow(),
     Scenario::apart("disks-damaged-files", damage::a_few),
     Scenario::apart("disks-moved-data", moves::copied_unmounted_and_deleted),
     Scenario::apart("disks-lost-volumes", volumes::never_replaced_by_nothing),
     Scenario::apart("disks-deleted-claims", deleted_claims::come_back_with_their_data),
+    Scenario::apart("volume-backups", backups::restores::on_fewer_machines),
+    Scenario::apart("volume-backups-in-parts", backups::restores::in_parts).slow(),
+    Scenario::apart("volume-backups-paused", backups::pauses::always_end).slow(),
+    Scenario::apart("volume-backups-scheduled", backups::schedules::partial_backups_push_out_no_whole_one).slow(),
 ];
 
-pub const LONG: [Scenario<World>; 2] =
-    [Scenario::apart("machine-power-cuts", power_cuts::many), Scenario::apart("every-file-damaged", damage::all)];
+pub const LONG: [Scenario<World>; 3] = [
+    Scenario::apart("machine-power-cuts", power_cuts::many),
+    Scenario::apart("every-file-damaged", damage::all),
+    Scenario::apart("postgres-backups", backups::postgres::seeded),
+];
 
 const DEFAULT: &str = "/api/v1/namespaces/default";
 const REGISTRY_PORT: u16 = 5000;
@@ -48,7 +56,7 @@ pub(super) fn seeds() -> Result<Range<u64>> {
 struct Site {
     registry: Registry,
     fleet: Fleet,
-    _directory: tempfile::TempDir,
+    directory: tempfile::TempDir,
 }
 
 impl Site {
@@ -56,7 +64,7 @@ impl Site {
         let (fleet, directory) = (Fleet::new()?, tempfile::tempdir()?);
         let registry =
             fleet.on_the_wire(|| Registry::start(WIRE, REGISTRY_PORT, &directory.path().join("registry")))?;
-        Ok(Site { registry, fleet, _directory: directory })
+        Ok(Site { registry, fleet, directory })
     }
 
     /// An image that no other shares a layer with.

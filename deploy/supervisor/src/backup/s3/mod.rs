@@ -5,6 +5,7 @@
 
 mod checksums;
 mod credentials;
+mod session;
 #[cfg(test)]
 mod tests;
 mod tls;
@@ -17,8 +18,7 @@ use std::time::Duration;
 use clap::Args;
 use futures::StreamExt;
 use keelson_cli::{Error, Result};
-use object_store::aws::{AmazonS3, AmazonS3Builder};
-use object_store::list::{PaginatedListOptions, PaginatedListStore};
+use object_store::aws::AmazonS3Builder;
 use object_store::multipart::MultipartStore;
 use object_store::path::Path as Key;
 use object_store::{ObjectStoreExt, RetryConfig};
@@ -31,13 +31,12 @@ use credentials::Credentials;
 use transport::Transport;
 
 pub use credentials::lasting;
+pub use session::Session;
 
 /// A larger file is uploaded in parts of this size. S3 takes 10,000 parts.
 const PART_BYTES: u64 = 8 << 20;
 const RETRIES: usize = 5;
 const RETRY_TIMEOUT: Duration = Duration::from_secs(180);
-/// Of one listing, with up to 1,000 keys each.
-const MAX_PAGES: usize = 1000;
 const MAX_ERROR_CHARS: usize = 600;
 
 #[derive(Args)]
@@ -133,20 +132,8 @@ impl Bucket {
 
     /// The names below the prefix that begin so.
     pub async fn names(&self, beginning: &str) -> Result<Vec<String>> {
-        let (client, prefix) = (self.client()?, format!("{}{beginning}", self.prefix));
-        let (mut names, mut page_token) = (Vec::new(), None);
-        for _ in 0..MAX_PAGES {
-            let options = PaginatedListOptions { page_token, ..PaginatedListOptions::default() };
-            let page = client.list_paginated(Some(&prefix), options).await.map_err(self.failed("list"))?;
-            let own = page.result.objects.iter().filter_map(|it| it.location.as_ref().strip_prefix(&self.prefix));
-            names.extend(own.filter(|name| !name.contains('/')).map(str::to_owned));
-            page_token = page.page_token.filter(|token| !token.is_empty());
-            if page_token.is_none() {
-                return Ok(names);
-            }
-        }
-        Err(Error::new(format!("the listing of s3://{}/{prefix} has more than {MAX_PAGES} pages", self.name))
-            .hint("give the backups a prefix of their own"))
+        let files = Session::open(self)?.beginning_with(beginning).await?;
+        Ok(files.into_iter().map(|(name, _)| name).filter(|name| !name.contains('/')).collect())
     }
 
     pub async fn put(&self, name: &str, file: &Path) -> Result<()> {
@@ -178,7 +165,8 @@ impl Bucket {
 
     pub async fn get(&self, name: &str, file: &Path) -> Result<()> {
         let unwritable = |error| Error::file("write", file, error);
-        let object = self.client()?.get(&self.key(name)?).await.map_err(self.failed("download from"))?;
+        let object =
+            Session::open(self)?.client()?.get(&self.key(name)?).await.map_err(self.failed("download from"))?;
         let (mut chunks, mut output) = (object.into_stream(), temporary(file).map_err(unwritable)?);
         while let Some(chunk) = chunks.next().await {
             output.write_all(&chunk.map_err(self.failed("download from"))?).map_err(unwritable)?;
@@ -187,18 +175,12 @@ impl Bucket {
     }
 
     pub async fn remove(&self, name: &str) -> Result<()> {
-        let (builder, key) = (self.builder()?, self.key(name)?);
-        let delete = async |sums: Checksums| Ok(sums.of_body(&builder, &[]).build()?.delete(&key).await?);
-        self.with_checksums("delete from", &checksums::OF_DELETIONS, delete).await
+        Session::open(self)?.remove(name).await
     }
 
     /// Parsed, and not converted: a conversion would escape some characters, and so name other objects than earlier releases did.
     fn key(&self, name: &str) -> Result<Key> {
         Key::parse(format!("{}{name}", self.prefix)).map_err(|error| Error::tried("use this as a key in S3", error))
-    }
-
-    fn client(&self) -> Result<AmazonS3> {
-        self.builder()?.build().map_err(self.failed("use"))
     }
 
     fn builder(&self) -> Result<AmazonS3Builder> {

@@ -14,7 +14,7 @@ use super::Handle;
 use crate::untrusted::if_found;
 
 /// Directories in directories that a walk enters. Each holds two descriptors meanwhile.
-const MAX_DEPTH: usize = 512;
+pub(crate) const MAX_DEPTH: usize = 512;
 
 /// What a walk does where something is mounted below its root.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,7 +25,7 @@ pub enum Mounts {
 
 #[derive(Debug, thiserror::Error)]
 #[error("directories are nested more than {MAX_DEPTH} deep")]
-struct TooDeep;
+pub(crate) struct TooDeep;
 
 /// Whether a [`walk`] failed for the depth of the tree.
 pub fn is_too_deep(error: &io::Error) -> bool {
@@ -122,7 +122,7 @@ fn descend(root: &Handle, mounts: Mounts, mut visit: impl FnMut(Entry<'_>) -> io
     }
 }
 
-fn next_name(entries: &mut ReadDir) -> io::Result<Option<OsString>> {
+pub(crate) fn next_name(entries: &mut ReadDir) -> io::Result<Option<OsString>> {
     match entries.next().transpose() {
         // The directory itself was removed.
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),

@@ -45,7 +45,7 @@ impl Handle {
     }
 
     /// The same, but `None` where something is mounted on the entry.
-    pub(super) fn child_in_same_mount(&self, name: &OsStr) -> io::Result<Option<Handle>> {
+    pub(crate) fn child_in_same_mount(&self, name: &OsStr) -> io::Result<Option<Handle>> {
         let how = OpenHow::new().flags(HOLD | OFlag::O_NOFOLLOW).resolve(ResolveFlag::RESOLVE_NO_XDEV);
         match openat2(self, name, how) {
             Err(nix::errno::Errno::EXDEV) => Ok(None),

@@ -1,0 +1,73 @@
+//! Creates the objects that a backup has of a namespace, as `undelete` creates those of the history.
+
+use keelson_objects::meta;
+use keelson_objects::storage::kept::UNDELETED_FROM;
+use serde_json::Value;
+
+use super::named::Named;
+use super::outcome::{Outcome, report};
+use super::restore::Restorer;
+use super::revive::{self, Fate};
+use crate::error::Result;
+use crate::remote::{self, Remote};
+
+/// The objects were in `original`, and go into `namespace`, which exists. Claims keep the volumes that they name.
+pub async fn fill_namespace(
+    common: &remote::Options,
+    original: &str,
+    namespace: &str,
+    objects: Vec<Value>,
+) -> Result<()> {
+    let remote = Remote::connect(common).await?;
+    let resources = remote.resources().await?;
+    let (mut wanted, mut others) = (Vec::new(), Vec::new());
+    for mut object in objects {
+        let (group, kind) =
+            (meta::split_api_version(meta::api_version(&object)).0.to_owned(), meta::kind(&object).to_owned());
+        let resource = resources.iter().find(|it| it.group == group && it.kind == kind).map(|it| it.resource.clone());
+        let named = Named {
+            group,
+            resource: resource.unwrap_or_default(),
+            namespace: namespace.into(),
+            name: meta::name(&object).into(),
+        };
+        let (result, note) = match revive::fate(&named, &object) {
+            Fate::Derived | Fate::LeftToOperator => continue,
+            Fate::Finished => ("skipped", "it had finished, and would run again"),
+            Fate::Restored if named.resource.is_empty() => ("failed", "the cluster has no such kind"),
+            Fate::Restored if original != namespace && routes_traffic(&named) => {
+                ("skipped", "a copy must not get the original's requests")
+            }
+            Fate::Restored => {
+                meta::remove_annotation(&mut object, UNDELETED_FROM);
+                if original != namespace {
+                    as_copy(&named, original, &mut object);
+                }
+                wanted.push((named, object));
+                continue;
+            }
+        };
+        others.push(Outcome { named, kind, result, notes: vec![note.to_owned()] });
+    }
+    let outcomes = Restorer::new(&remote, false).with_volumes_as_named().restore_all(wanted, None, others).await?;
+    report(&outcomes, common.output)
+}
+
+fn routes_traffic(named: &Named) -> bool {
+    named.is("networking.k8s.io", "ingresses") || named.group == "gateway.networking.k8s.io"
+}
+
+/// Moves an object into its new namespace, without the addresses and the accounts of the original.
+fn as_copy(named: &Named, original: &str, object: &mut Value) {
+    meta::set_text(object, "namespace", &named.namespace);
+    if named.is("", "services") {
+        revive::without_allocations(object);
+        revive::remove(object, "/spec", &["externalIPs", "loadBalancerIP"]);
+    }
+    if named.is("rbac.authorization.k8s.io", "rolebindings") {
+        let subjects = object.get_mut("subjects").and_then(Value::as_array_mut).into_iter().flatten();
+        for subject in subjects.filter(|subject| subject["namespace"] == original) {
+            subject["namespace"] = named.namespace.as_str().into();
+        }
+    }
+}

@@ -1,0 +1,113 @@
+//! `keelson volumes`: where each claim's data is, how much it is, and when it was last backed up.
+
+use std::collections::{BTreeSet, HashMap};
+use std::time::Duration;
+
+use clap::Args;
+use futures::StreamExt as _;
+use keelson_objects::meta;
+use keelson_objects::storage::backups::{LAST_BACKUP, RESTORING};
+use keelson_objects::storage::directories::NODE;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::error::{Result, in_time};
+use crate::history::when;
+use crate::output::{self, Format};
+use crate::remote::{self, Remote};
+
+const NODE_TIMEOUT: Duration = Duration::from_secs(5);
+const PARALLEL_NODES: usize = 32;
+const UNKNOWN: &str = "-";
+
+/// Show the node, the use and the last backup of each PersistentVolumeClaim, in all namespaces unless one is named
+#[derive(Args)]
+#[group(id = "volumes")]
+pub struct Options {}
+
+/// What the user may not read, or a node does not tell, is `None`.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Claim {
+    pub namespace: String,
+    pub name: String,
+    status: String,
+    volume: Option<String>,
+    requested: Option<String>,
+    node: Option<String>,
+    used_bytes: Option<u64>,
+    last_backup: Option<String>,
+    #[serde(skip)]
+    is_volume_known: bool,
+}
+
+impl Claim {
+    pub const COLUMNS: [&str; 3] = ["Node", "Used", "Last backup"];
+
+    pub fn cells(&self) -> [String; 3] {
+        let last_backup =
+            self.last_backup.as_deref().map(when::shown).or(self.is_volume_known.then(|| "never".to_owned()));
+        [self.node.clone(), self.used_bytes.map(output::size), last_backup]
+            .map(|cell| cell.unwrap_or(UNKNOWN.to_owned()))
+    }
+}
+
+#[derive(Default, Deserialize)]
+struct List {
+    items: Vec<Value>,
+}
+
+/// An empty namespace stands for all.
+pub(crate) async fn claims(remote: &Remote, namespace: &str) -> Result<Vec<Claim>> {
+    let within = if namespace.is_empty() { String::new() } else { format!("/namespaces/{namespace}") };
+    let listed: List = remote.get(&format!("/api/v1{within}/persistentvolumeclaims")).await?;
+    let volumes: List = remote.get("/api/v1/persistentvolumes").await.unwrap_or_default();
+    let volumes: HashMap<_, _> =
+        volumes.items.iter().filter_map(|it| Some((it["spec"]["claimRef"]["uid"].as_str()?, it))).collect();
+    let text = |value: &Value| value.as_str().map(str::to_owned);
+    let mut claims = Vec::new();
+    let mut nodes = BTreeSet::new();
+    for claim in &listed.items {
+        let volume = volumes.get(meta::uid(claim)).copied().unwrap_or(&Value::Null);
+        let is_restoring = meta::annotation(volume, RESTORING).is_some();
+        nodes.extend(meta::label(volume, NODE));
+        claims.push(Claim {
+            namespace: meta::namespace(claim).to_owned(),
+            name: meta::name(claim).to_owned(),
+            status: if is_restoring {
+                "Restoring".to_owned()
+            } else {
+                text(&claim["status"]["phase"]).unwrap_or_default()
+            },
+            volume: text(&claim["spec"]["volumeName"]),
+            requested: text(&claim["spec"]["resources"]["requests"]["storage"]),
+            node: meta::label(volume, NODE).map(str::to_owned),
+            used_bytes: None,
+            last_backup: meta::annotation(volume, LAST_BACKUP).map(str::to_owned),
+            is_volume_known: !volume.is_null(),
+        });
+    }
+    let measure = async |node: &str| {
+        let path = format!("/api/v1/nodes/{node}/proxy/stats/volumes");
+        (node.to_owned(), in_time("ask a node", NODE_TIMEOUT, remote.get(&path)).await.unwrap_or_default())
+    };
+    let used: HashMap<String, HashMap<String, u64>> =
+        futures::stream::iter(nodes).map(&measure).buffer_unordered(PARALLEL_NODES).collect().await;
+    for claim in &mut claims {
+        claim.used_bytes = claim.node.as_ref().and_then(|node| used.get(node)?.get(claim.volume.as_ref()?).copied());
+    }
+    Ok(claims)
+}
+
+pub async fn volumes(common: &remote::Options) -> Result<()> {
+    let claims = claims(&Remote::connect(common).await?, common.namespace.as_deref().unwrap_or_default()).await?;
+    let row = |claim: Claim| {
+        let [node, used, last_backup] = claim.cells();
+        [claim.namespace, claim.name, claim.status, node, used, claim.requested.unwrap_or_default(), last_backup]
+    };
+    let heading = ["NAMESPACE", "CLAIM", "STATUS", "NODE", "USED", "REQUESTED", "LAST BACKUP"];
+    match common.output {
+        Format::Json => output::json(&json!({ "claims": claims })),
+        Format::Text => output::lines(output::table(heading, claims.into_iter().map(row))),
+    }
+}

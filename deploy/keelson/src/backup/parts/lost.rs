@@ -1,0 +1,119 @@
+//! Gives the cluster's volumes their data where it is missing, on their own nodes or on others. A directory that exists stays as it is.
+
+use std::collections::BTreeMap;
+
+use futures::StreamExt as _;
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
+use keelson_cli::{Error, Result, output, say};
+use keelson_client::storage::volume_name;
+use keelson_client::{DeleteOptions, ListOptions, reference};
+use keelson_copier::Job;
+use keelson_supervisor::backup::volumes::copier::Agent;
+use keelson_supervisor::backup::volumes::{Contents, Record};
+use serde_json::json;
+
+use super::plan;
+use super::target::{Target, request};
+
+const PARALLEL_NODES: usize = 8;
+
+type Wanted<'a> = (&'a Record, PersistentVolumeClaim);
+
+pub async fn restore(target: &Target<'_>, contents: &Contents) -> Result<()> {
+    contents.left_out.iter().for_each(output::warn);
+    if contents.records.is_empty() {
+        return Err(Error::new("the backup has no volumes").hint("name one that was taken with --volumes"));
+    }
+    let mut by_node: BTreeMap<&str, Vec<Wanted<'_>>> = BTreeMap::new();
+    for record in &contents.records {
+        let claims = target.client.namespaced::<PersistentVolumeClaim>(record.namespace());
+        match request("read a claim", claims.find(record.claim_name())).await? {
+            Some(claim) if volume_name(&claim) == Some(record.volume_name()) => {
+                by_node.entry(target.home(record.volume_name(), record)).or_default().push((record, claim));
+            }
+            _ => say!(
+                "{}: skipped, since the claim is gone or has another volume now; --claim restores it",
+                record.title()
+            ),
+        }
+    }
+    let nodes = futures::stream::iter(by_node).map(|(home, wanted)| of_node(target, home, wanted));
+    let failures = nodes.buffer_unordered(PARALLEL_NODES).concat().await;
+    if failures.is_empty() {
+        return Ok(());
+    }
+    Err(Error::new("the cluster runs, but not all volumes are restored, and their pods wait")
+        .listing(failures)
+        .hint("remove the cause and type the command again; to take them from another backup: keelson restore OTHER --volumes"))
+}
+
+/// Returns what has failed.
+async fn of_node(target: &Target<'_>, home: &str, wanted: Vec<Wanted<'_>>) -> Vec<String> {
+    let destination = target.destination(home);
+    let reached = match destination != home && target.reach_now(home).await.is_ok() {
+        true => Err(Error::new("the node runs, and may have newer data").hint("stop it, or leave --move out")),
+        false => target.reach(destination).await,
+    };
+    let (node, agent) = match reached {
+        Ok(reached) => reached,
+        Err(error) => return vec![format!("{} volume(s) of {home}: {error}", wanted.len())],
+    };
+    let mut failures = Vec::new();
+    for (record, claim) in &wanted {
+        let restored = one(target, &node, &agent, record, claim).await;
+        failures.extend(restored.err().map(|error| format!("{}: {error}", record.title())));
+    }
+    failures
+}
+
+async fn one(
+    target: &Target<'_>,
+    node: &Node,
+    agent: &Agent,
+    record: &Record,
+    claim: &PersistentVolumeClaim,
+) -> Result<()> {
+    let (name, node_name) = (record.volume_name(), plan::name(&node.metadata));
+    let present = target.volumes.get(name);
+    let volume = plan::placed(present.unwrap_or(&record.volume), node, reference(claim))?;
+    if agent.run(&record.title(), &Job::Has { name: name.to_owned() }, &mut []).await? {
+        say!("{}: {node_name} has its directory, which stays as it is", record.title());
+    } else {
+        target.set_restoring(name, true).await?;
+        if let Err(error) = target.fill(agent, &volume, record).await {
+            // The volume shows as lost again.
+            return target.set_restoring(name, false).await.and(Err(error));
+        }
+        if target.options.volumes {
+            say!("{}: delete any pod that has kept running with the lost directory", record.title());
+        }
+    }
+    if !present.is_some_and(|present| plan::is_same_directory(present, &volume)) {
+        // A volume's node and path cannot be changed. Its claim is Lost for a moment, and then binds to the new one of that name.
+        let volumes = target.client.all::<PersistentVolume>();
+        if present.is_some() {
+            target.retain(name).await?;
+            request("delete the earlier volume", volumes.delete(name, &DeleteOptions::default())).await?;
+            target.patch_volume(name, json!({"metadata": {"finalizers": null}})).await?;
+        }
+        request("create the volume", volumes.create(&volume)).await?;
+    }
+    target.set_restoring(name, false).await?;
+    move_pods(target, record, node_name).await
+}
+
+/// Their node is lost, and would never confirm that they have ended.
+async fn move_pods(target: &Target<'_>, record: &Record, node: &str) -> Result<()> {
+    let pods = target.client.namespaced::<Pod>(record.namespace());
+    let all = request("list the pods", pods.list(&ListOptions::default())).await?.items;
+    for pod in all.into_iter().filter(|pod| plan::uses(pod, record.claim_name()) && plan::is_stranded(pod, node)) {
+        let name = plan::name(&pod.metadata).to_owned();
+        let at_once =
+            DeleteOptions { grace_period_seconds: Some(0), uid: pod.metadata.uid.clone(), ..DeleteOptions::default() };
+        request(&format!("delete the pod {name}"), pods.delete(&name, &at_once)).await?;
+        if let Some(successor) = plan::successor(pod) {
+            request(&format!("create the pod {name} again"), pods.create(&successor)).await?;
+        }
+    }
+    Ok(())
+}

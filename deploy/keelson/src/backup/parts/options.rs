@@ -1,0 +1,73 @@
+//! The flags of `keelson restore` that concern volumes and parts of a backup.
+
+use std::path::PathBuf;
+
+use clap::{ArgGroup, Args};
+use keelson_cli::{Error, Result};
+use keelson_supervisor::backup::volumes::Record;
+
+#[derive(Args)]
+#[group(id = "parts")]
+#[command(next_help_heading = "Volumes, and parts of a backup")]
+#[command(group(ArgGroup::new("part").conflicts_with_all(["trial", "force", "replace", "node_name", "Addresses"])))]
+#[command(group(ArgGroup::new("named").args(["namespace", "claim"])))]
+pub struct Options {
+    /// Only give the running cluster's volumes their data, where that is missing
+    #[arg(long, group = "part")]
+    pub(super) volumes: bool,
+
+    /// Only create this namespace in the running cluster, with its objects and its data
+    #[arg(long, value_name = "NAME", group = "part")]
+    pub(super) namespace: Option<String>,
+
+    /// Only create this PersistentVolumeClaim in the running cluster, with its data
+    #[arg(long, value_name = "NAMESPACE/NAME", group = "part")]
+    pub(super) claim: Option<String>,
+
+    /// Another name for the namespace or the claim
+    #[arg(long = "as", value_name = "NAME", requires = "named")]
+    pub(super) new_name: Option<String>,
+
+    /// Put the claim in the place of one that exists, and that no pod uses. That one's volume is kept
+    #[arg(long, requires = "claim", conflicts_with_all = ["volumes", "namespace"])]
+    pub(super) overwrite: bool,
+
+    /// Put the claim's files into this directory instead. It needs no cluster
+    #[arg(long, value_name = "DIR", requires = "claim", conflicts_with_all = ["volumes", "namespace", "new_name", "overwrite", "moves"])]
+    pub(super) to: Option<PathBuf>,
+
+    /// With --to: only this file or directory of the volume
+    #[arg(long, requires = "to", conflicts_with_all = ["volumes", "namespace", "new_name", "overwrite", "moves"])]
+    pub(super) path: Option<String>,
+
+    /// Restore the volumes of one node on another; may be given again
+    #[arg(long = "move", value_name = "OLD=NEW", value_parser = pair, conflicts_with = "trial")]
+    pub(super) moves: Vec<(String, String)>,
+
+    /// Also restore a volume whose copy lacks files, or has failed to be of one instant
+    #[arg(long)]
+    allow_partial: bool,
+}
+
+fn pair(text: &str) -> Result<(String, String), &'static str> {
+    text.split_once('=')
+        .map(|(old, new)| (old.to_owned(), new.to_owned()))
+        .ok_or("write two nodes, as in worker-1=node-1")
+}
+
+impl Options {
+    pub fn names_a_part(&self) -> bool {
+        self.volumes || self.namespace.is_some() || self.claim.is_some()
+    }
+
+    pub(super) fn snapshot_of(&self, record: &Record) -> Result<String> {
+        let hint = match &record.copied {
+            Ok(copied) if copied.flaws.is_empty() || self.allow_partial => return Ok(copied.snapshot.clone()),
+            Ok(_) => "restore it from an earlier backup, or add --allow-partial",
+            Err(_) => "restore it from an earlier backup",
+        };
+        Err(Error::new(format!("the backup has no whole copy of {}", record.title()))
+            .listing(record.flaws().to_vec())
+            .hint(hint))
+    }
+}

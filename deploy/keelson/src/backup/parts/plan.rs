@@ -1,0 +1,102 @@
+//! The objects that a restore writes, without I/O.
+
+use k8s_openapi::api::core::v1::{Node, ObjectReference, PersistentVolume, PersistentVolumeClaim, Pod};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use keelson_cli::{Error, Result};
+use keelson_client::storage::claim_behind;
+use keelson_objects::storage::backups::{LAST_BACKUP, RESTORING};
+use keelson_objects::storage::directories::{CREATE, FOLDER, NODE};
+use keelson_objects::storage::kept::UNDELETED_FROM;
+use keelson_objects::storage::{BIND_COMPLETED, BOUND_BY_CONTROLLER, PROVISIONER, SELECTED_NODE};
+use serde_json::json;
+
+const HOSTNAME: &str = "kubernetes.io/hostname";
+
+pub fn name(metadata: &ObjectMeta) -> &str {
+    metadata.name.as_deref().unwrap_or_default()
+}
+
+pub fn annotation<'a>(metadata: &'a ObjectMeta, key: &str) -> Option<&'a str> {
+    metadata.annotations.as_ref()?.get(key).map(String::as_str)
+}
+
+pub fn node_of(volume: &PersistentVolume) -> Option<&str> {
+    volume.metadata.labels.as_ref()?.get(NODE).map(String::as_str)
+}
+
+/// Returns what a new object can take over from an earlier one.
+pub fn inherited(ObjectMeta { name, namespace, labels, annotations, .. }: ObjectMeta) -> ObjectMeta {
+    ObjectMeta { name, namespace, labels, annotations, ..ObjectMeta::default() }
+}
+
+/// Returns a volume like `earlier` whose directory is on `node`, and is never created empty.
+pub fn placed(earlier: &PersistentVolume, node: &Node, claim: ObjectReference) -> Result<PersistentVolume> {
+    let (mut metadata, mut spec) = (inherited(earlier.metadata.clone()), earlier.spec.clone().unwrap_or_default());
+    let node_name = name(&node.metadata);
+    let folder = annotation(&node.metadata, FOLDER)
+        .ok_or_else(|| Error::new(format!("the node {node_name} keeps no volumes")))?;
+    let hostname =
+        node.metadata.labels.as_ref().and_then(|labels| labels.get(HOSTNAME)).map_or(node_name, String::as_str);
+    let term = json!({"matchExpressions": [{"key": HOSTNAME, "operator": "In", "values": [hostname]}]});
+    metadata.labels.get_or_insert_default().insert(NODE.to_owned(), node_name.to_owned());
+    metadata.annotations.get_or_insert_default().insert(CREATE.to_owned(), "false".to_owned());
+    spec.local.get_or_insert_default().path = format!("{folder}/{}", name(&metadata));
+    spec.node_affinity =
+        serde_json::from_value(json!({"required": {"nodeSelectorTerms": [term]}})).expect("it is an affinity");
+    spec.claim_ref = Some(claim);
+    Ok(PersistentVolume { metadata, spec: Some(spec), status: None })
+}
+
+pub fn is_same_directory(one: &PersistentVolume, other: &PersistentVolume) -> bool {
+    let local = |volume: &PersistentVolume| volume.spec.as_ref().and_then(|spec| spec.local.clone());
+    node_of(one) == node_of(other) && local(one) == local(other)
+}
+
+/// Returns a reference that stands for the claim, and that no claim can match. By the claim's name alone, the volume of a restore that
+/// was given up would go to whoever has that name later.
+pub fn reservation(claim: &PersistentVolumeClaim) -> ObjectReference {
+    let name = Some(format!("restoring:{}", name(&claim.metadata)));
+    ObjectReference { namespace: claim.metadata.namespace.clone(), name, ..ObjectReference::default() }
+}
+
+/// Makes `volume` one that fits a claim which does not exist yet, and that waits for the data of `backup`.
+pub fn fit(volume: &mut PersistentVolume, claim: &PersistentVolumeClaim, backup: &str) {
+    let annotations = volume.metadata.annotations.get_or_insert_default();
+    annotations.retain(|key, _| ![LAST_BACKUP, BOUND_BY_CONTROLLER].contains(&key.as_str()));
+    annotations.insert(RESTORING.to_owned(), backup.to_owned());
+    let (spec, asked) = (volume.spec.get_or_insert_default(), claim.spec.clone().unwrap_or_default());
+    spec.capacity = asked.resources.and_then(|resources| resources.requests);
+    (spec.access_modes, spec.storage_class_name) = (asked.access_modes, asked.storage_class_name);
+}
+
+/// Returns a claim like `earlier` that has no volume yet.
+pub fn unbound(earlier: &PersistentVolumeClaim, new_name: &str) -> PersistentVolumeClaim {
+    let mut metadata = inherited(earlier.metadata.clone());
+    let is_copy = metadata.name.replace(new_name.to_owned()).as_deref() != Some(new_name);
+    // By its labels and annotations, an operator or Helm would take a copy for its own.
+    metadata.labels.take_if(|_| is_copy);
+    let of_binding = [BIND_COMPLETED, BOUND_BY_CONTROLLER, SELECTED_NODE, UNDELETED_FROM];
+    let stays = |key: &str| if is_copy { key == PROVISIONER } else { !of_binding.contains(&key) };
+    metadata.annotations.get_or_insert_default().retain(|key, _| stays(key));
+    PersistentVolumeClaim { metadata, spec: earlier.spec.clone(), status: None }
+}
+
+pub fn uses(pod: &Pod, claim: &str) -> bool {
+    let mut volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
+    volumes.any(|volume| claim_behind(name(&pod.metadata), volume).as_deref() == Some(claim))
+}
+
+/// Returns true if the pod waits on another node than the one that has its volume now.
+pub fn is_stranded(pod: &Pod, node: &str) -> bool {
+    let has_ended =
+        matches!(pod.status.as_ref().and_then(|status| status.phase.as_deref()), Some("Succeeded" | "Failed"));
+    !has_ended && pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref()).is_some_and(|own| own != node)
+}
+
+/// Returns the pod to create in the place of a stranded one, if no controller does that.
+pub fn successor(pod: Pod) -> Option<Pod> {
+    let has_controller = pod.metadata.owner_references.iter().flatten().any(|owner| owner.controller == Some(true));
+    let mut spec = pod.spec.filter(|_| !has_controller && pod.metadata.deletion_timestamp.is_none())?;
+    (spec.node_name, spec.ephemeral_containers) = (None, None);
+    Some(Pod { metadata: inherited(pod.metadata), spec: Some(spec), status: None })
+}

@@ -1,0 +1,190 @@
+//! The running cluster into which volumes are restored.
+
+use std::collections::{HashMap, HashSet};
+use std::fmt::Display;
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
+use keelson_cli::{Error, Result, in_time, retry, say};
+use keelson_client::storage::{claim_of, volume_name};
+use keelson_client::{Client, ListOptions, Patch, reference};
+use keelson_copier::Job;
+use keelson_objects::storage::backups::RESTORING;
+use keelson_objects::storage::kept::{self, OWNER};
+use keelson_supervisor::api;
+use keelson_supervisor::backup::objects::Objects;
+use keelson_supervisor::backup::volumes::copier::Agent;
+use keelson_supervisor::backup::volumes::{Record, Repository, Rights};
+use keelson_supervisor::cluster::{Cluster, Layout};
+use serde_json::{Value, json};
+
+use super::options::Options;
+use super::plan;
+use crate::backup::trial;
+
+pub const API_TIMEOUT: Duration = Duration::from_secs(60);
+pub const POLL: Duration = Duration::from_millis(200);
+/// After the restore of a cluster, its workers take a moment to follow.
+const NODE_TIMEOUT: Duration = Duration::from_secs(30);
+
+pub async fn request<T>(what: &str, call: impl Future<Output = Result<T, impl Display>>) -> Result<T> {
+    in_time(what, API_TIMEOUT, call).await
+}
+
+pub struct Target<'a> {
+    pub layout: &'a Layout,
+    pub client: Client,
+    pub options: &'a Options,
+    /// The name of the backup's file.
+    pub backup: &'a str,
+    objects: &'a Objects<'a>,
+    own_node: String,
+    moves: HashMap<String, String>,
+    /// These two are as the command has found them.
+    nodes: HashSet<String>,
+    pub volumes: HashMap<String, PersistentVolume>,
+}
+
+impl<'a> Target<'a> {
+    pub async fn connect(
+        layout: &'a Layout,
+        objects: &'a Objects<'a>,
+        backup: &'a str,
+        options: &'a Options,
+    ) -> Result<Target<'a>> {
+        let cluster = Cluster::demand_or(layout, "to restore a whole cluster with its volumes, name only the backup")?;
+        cluster.require_server("restore volumes on a server of the cluster")?;
+        trial::refuse(&cluster)?;
+        let client = api::client(layout)?;
+        let nodes: HashSet<String> =
+            api::nodes(&client).await?.into_iter().filter_map(|node| node.metadata.name).collect();
+        if let Some((_, unknown)) = options.moves.iter().find(|(_, new)| !nodes.contains(new)) {
+            return Err(Error::new(format!("--move: the cluster has no node {unknown}"))
+                .hint("let it join, and type the command again"));
+        }
+        let volumes =
+            request("list the volumes", client.all::<PersistentVolume>().list(&ListOptions::default())).await?.items;
+        let volumes = volumes.into_iter().map(|volume| (plan::name(&volume.metadata).to_owned(), volume)).collect();
+        let (own_node, moves) = (cluster.node_names().remove(0), options.moves.iter().cloned().collect());
+        Ok(Target { layout, client, options, backup, objects, own_node, moves, nodes, volumes })
+    }
+
+    /// Makes this machine the destination for the volumes of the server that has taken the backup.
+    pub fn take_over_from(&mut self, backup: &Layout) -> Result<()> {
+        self.moves.entry(Cluster::demand(backup)?.node_names().remove(0)).or_insert_with(|| self.own_node.clone());
+        Ok(())
+    }
+
+    /// Returns the node that a volume is on, or was on last.
+    pub fn home<'r>(&'r self, volume: &str, record: &'r Record) -> &'r str {
+        self.volumes.get(volume).and_then(plan::node_of).unwrap_or(record.node())
+    }
+
+    /// A node that is only off has newer data than the backup, so its volumes move only if the user has said that it is lost.
+    pub fn destination<'r>(&'r self, home: &'r str) -> &'r str {
+        self.moves.get(home).map_or(if self.nodes.contains(home) { home } else { &self.own_node }, String::as_str)
+    }
+
+    pub async fn reach_now(&self, name: &str) -> Result<(Node, Agent)> {
+        let node = request("read the node", self.client.all::<Node>().get(name)).await?;
+        Agent::connect(self.layout, &node).await.map(|agent| (node, agent))
+    }
+
+    pub async fn reach(&self, name: &str) -> Result<(Node, Agent)> {
+        if let Ok(reached) = self.reach_now(name).await {
+            return Ok(reached);
+        }
+        say!("Waiting for the node {name} ...");
+        let reached = retry(NODE_TIMEOUT, POLL, async || self.reach_now(name).await).await;
+        reached.map_err(|error| {
+            error.hint(format!("start it or let it join; if it is lost, add --move {name}={}", self.own_node))
+        })
+    }
+
+    /// Gives the volume its directory with the record's data, unless it has one.
+    pub async fn fill(&self, agent: &Agent, volume: &PersistentVolume, record: &Record) -> Result<()> {
+        let (name, snapshot) = (plan::name(&volume.metadata).to_owned(), self.options.snapshot_of(record)?);
+        let job = Job::Restore { key: record.key.clone(), snapshot, path: String::new(), name };
+        agent
+            .run::<bool>(&record.title(), &job, &mut [Repository::new(self.objects, &record.repository, Rights::Read)])
+            .await?;
+        say!("{}: restored on {}", record.title(), plan::node_of(volume).unwrap_or_default());
+        Ok(())
+    }
+
+    pub async fn patch_volume(&self, name: &str, patch: Value) -> Result<()> {
+        let patched = async {
+            match self.client.all::<PersistentVolume>().patch(name, &Patch::Merge(patch)).await {
+                Err(error) if !error.is_not_found() => Err(error),
+                _ => Ok(()),
+            }
+        };
+        request(&format!("change the volume {name}"), patched).await
+    }
+
+    pub async fn set_restoring(&self, volume: &str, is_restoring: bool) -> Result<()> {
+        self.patch_volume(
+            volume,
+            json!({"metadata": {"annotations": {RESTORING: is_restoring.then_some(self.backup)}}}),
+        )
+        .await
+    }
+
+    pub async fn retain(&self, volume: &str) -> Result<()> {
+        self.patch_volume(volume, json!({"spec": {"persistentVolumeReclaimPolicy": "Retain"}})).await
+    }
+
+    /// Gives a reserved volume to the claim that has been created for it.
+    pub async fn bind(&self, volume: &str, claim: &PersistentVolumeClaim, namespace_uid: &str) -> Result<()> {
+        if volume_name(claim) != Some(volume) {
+            return Err(Error::new(format!("something else has created the claim {}", plan::name(&claim.metadata)))
+                .hint("delete that claim, and type the command again"));
+        }
+        let metadata = json!({"annotations": {OWNER: kept::owner(namespace_uid)}});
+        self.patch_volume(volume, json!({"metadata": metadata, "spec": {"claimRef": reference(claim)}})).await
+    }
+
+    /// Returns the volume that an interrupted restore has reserved for a claim.
+    pub fn reserved_for(&self, claim: &PersistentVolumeClaim) -> Result<Option<&PersistentVolume>> {
+        for (name, volume) in &self.volumes {
+            let is_its = claim_of(volume).is_some_and(|it| {
+                *it == plan::reservation(claim)
+                    || (&it.namespace, &it.name) == (&claim.metadata.namespace, &claim.metadata.name)
+            });
+            let is_released = volume.status.as_ref().is_some_and(|status| status.phase.as_deref() == Some("Released"));
+            let is_given_up = is_released || volume.metadata.deletion_timestamp.is_some();
+            match plan::annotation(&volume.metadata, RESTORING).filter(|_| is_its && !is_given_up) {
+                Some(backup) if backup == self.backup => return Ok(Some(volume)),
+                Some(other) => {
+                    return Err(Error::new(format!("a restore of this claim from {other} is unfinished"))
+                        .hint(format!("finish it, or give it up: kubectl delete pv {name} --wait=false")));
+                }
+                None => {}
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns a new volume that is reserved for `claim`, and the agent of its node.
+    pub async fn reserve(
+        &self,
+        claim: &PersistentVolumeClaim,
+        record: &Record,
+        home: &str,
+    ) -> Result<(PersistentVolume, Agent)> {
+        if let Some(volume) = self.reserved_for(claim)? {
+            let give_up = format!(
+                "start it, or give this restore up: kubectl delete pv {} --wait=false",
+                plan::name(&volume.metadata)
+            );
+            let (_, agent) =
+                self.reach(plan::node_of(volume).unwrap_or_default()).await.map_err(|error| error.hint(give_up))?;
+            return Ok((volume.clone(), agent));
+        }
+        let ((node, agent), mut volume) = (self.reach(self.destination(home)).await?, record.volume.clone());
+        volume.metadata.name = Some(format!("restored-{:016x}", rand::random::<u64>()));
+        plan::fit(&mut volume, claim, self.backup);
+        let volume = plan::placed(&volume, &node, plan::reservation(claim))?;
+        Ok((request("create a volume", self.client.all::<PersistentVolume>().create(&volume)).await?, agent))
+    }
+}

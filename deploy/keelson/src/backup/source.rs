@@ -1,0 +1,91 @@
+//! Which backup a command means, and what it takes to get at it.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use jiff::civil::{Date, Time};
+use jiff::{Timestamp, Zoned};
+use keelson_cli::history::when;
+use keelson_cli::{Error, Result, say};
+use keelson_supervisor::backup::retention::{Extent, Name, PREFIX};
+use keelson_supervisor::backup::workspace::Workspace;
+use keelson_supervisor::backup::{Shelf, s3, verify};
+use keelson_supervisor::cluster::Layout;
+use keelson_supervisor::files;
+
+#[derive(Args)]
+pub struct Access {
+    /// The backup is encrypted with the first line of this file; /dev/stdin reads it from a pipe
+    #[arg(long, value_name = "FILE", requires = "target")]
+    pub passphrase_file: Option<PathBuf>,
+
+    #[command(flatten)]
+    pub s3: s3::Server,
+}
+
+impl Access {
+    pub fn passphrase(&self) -> Result<Option<String>> {
+        let Some(file) = &self.passphrase_file else { return Ok(None) };
+        match files::text(file)?.lines().next() {
+            Some(line) if !line.is_empty() => Ok(Some(line.to_owned())),
+            _ => Err(Error::new(format!("{} has no passphrase in its first line", file.display()))),
+        }
+    }
+}
+
+pub struct Source {
+    pub shelf: Shelf,
+    pub name: String,
+    pub passphrase: Option<String>,
+}
+
+impl Source {
+    /// With a time, `location` is where scheduled backups lie, and the last one until then is meant.
+    pub async fn find(location: &str, access: &Access, at: Option<&str>) -> Result<Source> {
+        let Some(at) = at else {
+            let (shelf, name) = Shelf::of_file(location, &access.s3)?;
+            return Ok(Source { shelf, name: name.to_owned(), passphrase: access.passphrase()? });
+        };
+        let (shelf, until) = (Shelf::new(location, &access.s3)?, moment(at, &Zoned::now())?);
+        let named = shelf.names(PREFIX).await?.into_iter().filter_map(|name| Some((Name::parse(&name)?, name)));
+        let mut backups = Vec::from_iter(named.filter(|(parsed, _)| parsed.time <= until));
+        backups.sort_by_key(|(parsed, _)| parsed.time);
+        let (_, name) = backups.last().cloned().ok_or_else(|| {
+            Error::new(format!("{shelf} has no scheduled backup from before {until:.0}"))
+                .hint("name a later time, or one file without --at")
+        })?;
+        say!("Using {}.", shelf.location(&name));
+        let whole = backups.iter().rfind(|(parsed, _)| parsed.extent == Extent::Volumes);
+        if let Some((_, whole)) = whole.filter(|(_, whole)| *whole != name) {
+            say!("The last one before it with all volumes is {}.", shelf.location(whole));
+        }
+        Ok(Source { shelf, name, passphrase: access.passphrase()? })
+    }
+
+    pub fn location(&self) -> String {
+        self.shelf.location(&self.name)
+    }
+
+    pub async fn open(&self, layout: &Layout) -> Result<Workspace> {
+        verify::open(layout, &self.shelf, &self.name, self.passphrase.as_deref()).await
+    }
+}
+
+/// A day stands for its end.
+fn moment(text: &str, now: &Zoned) -> Result<Timestamp> {
+    let end_of_day = Date::strptime("%F", text).map(|day| day.to_datetime(Time::MAX).to_string());
+    when::parse(end_of_day.as_deref().unwrap_or(text), now)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_day_includes_the_backups_of_that_day() {
+        let now = "2026-03-05T12:00[+02:00]".parse().unwrap();
+        let moments =
+            ["2026-03-01", "2026-03-01 08:00", "2d"].map(|text| format!("{:.0}", moment(text, &now).unwrap()));
+        assert_eq!(moments, ["2026-03-01T21:59:59Z", "2026-03-01T06:00:00Z", "2026-03-03T10:00:00Z"]);
+    }
+}

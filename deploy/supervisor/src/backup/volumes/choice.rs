@@ -1,0 +1,155 @@
+//! Decides which volumes a backup copies, and which of them have to be of the same instant.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::{Namespace, PersistentVolume, PersistentVolumeClaim, Pod};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use keelson_client::storage::{claim_behind, claim_of};
+use keelson_formats::durations;
+use keelson_objects::storage::PROVISIONED_BY;
+use keelson_objects::storage::backups::{BACKUP, MAX_PAUSE};
+use keelson_objects::storage::directories::PROVISIONER;
+
+use super::record::Record;
+
+/// A tenant's claim can hold up the other volumes of its node for no longer than this.
+const LONGEST_PAUSE: Duration = Duration::from_secs(600);
+
+#[derive(Default)]
+pub struct Choice {
+    pub wanted: Vec<(PersistentVolume, PersistentVolumeClaim)>,
+    /// How many volumes are left out for each reason.
+    pub left_out: BTreeMap<&'static str, usize>,
+}
+
+fn annotation<'a>(metadata: &'a ObjectMeta, key: &str) -> Option<&'a str> {
+    metadata.annotations.as_ref()?.get(key).map(|value| value.trim())
+}
+
+fn opts_out(metadata: &ObjectMeta) -> bool {
+    let label = metadata.labels.as_ref().and_then(|labels| labels.get(BACKUP)).map(String::as_str);
+    [label, annotation(metadata, BACKUP)].contains(&Some("false"))
+}
+
+pub fn choose(volumes: Vec<PersistentVolume>, claims: Vec<PersistentVolumeClaim>, namespaces: &[Namespace]) -> Choice {
+    let excluded: HashSet<_> =
+        namespaces.iter().filter(|it| opts_out(&it.metadata)).map(|it| &it.metadata.name).collect();
+    let claims: HashMap<_, _> = claims.iter().map(|claim| (&claim.metadata.uid, claim)).collect();
+    let mut choice = Choice::default();
+    for mut volume in volumes {
+        let is_retained =
+            volume.spec.as_ref().is_some_and(|it| it.persistent_volume_reclaim_policy.as_deref() == Some("Retain"));
+        let reason = match claim_of(&volume).and_then(|claim| claims.get(&claim.uid).copied()) {
+            None if is_retained => "no claim is bound to them",
+            None => continue,
+            // A generic ephemeral volume ends with its pod.
+            Some(claim) if claim.metadata.owner_references.iter().flatten().any(|owner| owner.kind == "Pod") => {
+                "they are ephemeral"
+            }
+            Some(_) if annotation(&volume.metadata, PROVISIONED_BY) != Some(PROVISIONER) => {
+                "Keelson has not provisioned them"
+            }
+            Some(claim) if opts_out(&claim.metadata) || excluded.contains(&claim.metadata.namespace) => {
+                "they have opted out"
+            }
+            Some(claim) => {
+                let mut claim = claim.clone();
+                (volume.metadata.managed_fields, claim.metadata.managed_fields) = (None, None);
+                choice.wanted.push((volume, claim));
+                continue;
+            }
+        };
+        *choice.left_out.entry(reason).or_default() += 1;
+    }
+    choice
+}
+
+/// Puts the volumes together that a pod has together, such as a database's tables and its log.
+pub fn groups(records: Vec<Record>, pods: &[Pod]) -> Vec<Vec<Record>> {
+    let mut group_of: HashMap<String, usize> = records.iter().map(Record::title).zip(0..).collect();
+    let mut groups: Vec<Vec<Record>> = records.into_iter().map(|record| vec![record]).collect();
+    for pod in pods {
+        let [namespace, name] =
+            [&pod.metadata.namespace, &pod.metadata.name].map(|it| it.as_deref().unwrap_or_default());
+        let claims =
+            pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten()).filter_map(|it| claim_behind(name, it));
+        let used = Vec::from_iter(claims.filter_map(|claim| group_of.get(&format!("{namespace}/{claim}")).copied()));
+        let Some(first) = used.first().copied() else { continue };
+        for other in used.into_iter().filter(|other| *other != first) {
+            // A pod that names volumes of two nodes never runs.
+            if groups[other].first().map(Record::node) == groups[first].first().map(Record::node) {
+                let moved = std::mem::take(&mut groups[other]);
+                group_of.extend(moved.iter().map(|record| (record.title(), first)));
+                groups[first].extend(moved);
+            }
+        }
+    }
+    groups.retain(|group| !group.is_empty());
+    groups
+}
+
+/// Returns the shortest that a claim of the group asks for. An invalid value counts as none.
+pub fn max_pause(group: &[Record], default: Duration) -> Duration {
+    let asked = group.iter().filter_map(|record| durations::parse(annotation(&record.claim.metadata, MAX_PAUSE)?).ok());
+    asked.min().map_or(default, |asked| asked.min(LONGEST_PAUSE.max(default)))
+}
+
+#[cfg(test)]
+mod tests {
+    use keelson_copier::Key;
+    use keelson_objects::storage::directories::NODE;
+    use serde_json::{Value, from_value, json};
+
+    use super::*;
+
+    fn record(name: &str, node: &str, mut metadata: Value) -> Record {
+        (metadata["name"], metadata["uid"]) = (name.into(), name.into());
+        metadata.as_object_mut().unwrap().entry("namespace").or_insert("shop".into());
+        let volume = json!({"metadata": {"labels": {NODE: node}, "annotations": {PROVISIONED_BY: PROVISIONER}}, "spec": {"claimRef": {"uid": name}}});
+        let (volume, claim) = (from_value(volume).unwrap(), from_value(json!({"metadata": metadata})).unwrap());
+        Record { volume, claim, repository: String::new(), key: Key(String::new()), copied: Err(String::new()) }
+    }
+
+    #[test]
+    fn only_a_clear_no_leaves_a_volume_out() {
+        let mut records = [
+            record("foreign", "a", json!({})),
+            record("typo", "a", json!({"annotations": {BACKUP: "flase"}})),
+            record("annotated", "a", json!({"annotations": {BACKUP: "false"}})),
+            record("inside", "a", json!({"namespace": "cache", "annotations": {BACKUP: "true"}})),
+        ];
+        records[0].volume.metadata.annotations = None;
+        let (volumes, claims) = records.into_iter().map(|record| (record.volume, record.claim)).unzip();
+        let cache = from_value(json!({"metadata": {"name": "cache", "labels": {BACKUP: "false"}}})).unwrap();
+        let choice = choose(volumes, claims, &[cache]);
+        assert_eq!(
+            Vec::from_iter(choice.wanted.iter().map(|(_, claim)| claim.metadata.name.as_deref())),
+            [Some("typo")]
+        );
+        assert_eq!(choice.left_out, [("Keelson has not provisioned them", 1), ("they have opted out", 2)].into());
+    }
+
+    #[test]
+    fn volumes_that_pods_connect_are_copied_together() {
+        let pod = |namespace: &str, claims: [&str; 2]| {
+            let volumes = claims.map(|claim| json!({"name": claim, "persistentVolumeClaim": {"claimName": claim}}));
+            from_value(json!({"metadata": {"namespace": namespace}, "spec": {"containers": [], "volumes": volumes}}))
+                .unwrap()
+        };
+        let records = [("1", "a"), ("2", "a"), ("3", "a"), ("4", "a"), ("5", "b")]
+            .map(|(name, node)| record(name, node, json!({})));
+        let pods =
+            [pod("shop", ["2", "3"]), pod("shop", ["1", "3"]), pod("other", ["1", "4"]), pod("shop", ["4", "5"])];
+        let names = |group: &Vec<Record>| String::from_iter(group.iter().map(Record::claim_name));
+        assert_eq!(Vec::from_iter(groups(records.into(), &pods).iter().map(names)), ["123", "4", "5"]);
+    }
+
+    #[test]
+    fn a_claim_sets_its_own_pause() {
+        for (asked, seconds) in [(["", "x"], 10), (["1m", ""], 60), (["1m", "0"], 0), (["9h", "9h"], 600)] {
+            let group = asked.map(|value| record("c", "a", json!({"annotations": {MAX_PAUSE: value}})));
+            assert_eq!(max_pause(&group, Duration::from_secs(10)).as_secs(), seconds, "{asked:?}");
+        }
+    }
+}

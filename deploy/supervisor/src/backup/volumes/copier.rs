@@ -1,0 +1,144 @@
+//! Has a copier do a job, on a node or on this machine, and serves its requests.
+
+use std::io;
+use std::os::fd::OwnedFd;
+use std::path::Path;
+use std::process::Stdio;
+use std::time::{Duration, Instant};
+
+use futures::{StreamExt as _, TryStreamExt as _};
+use k8s_openapi::api::core::v1::Node;
+use keelson_cli::output::size;
+use keelson_cli::{Error, Result, in_time, say};
+use keelson_copier::{ARGUMENT, Job, Message, Response, frame};
+use keelson_tls::Bundle;
+use keelson_wire::volumes::Piece;
+use keelson_wire::volumes::volumes_client::VolumesClient;
+use serde::de::DeserializeOwned;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio_util::io::{ReaderStream, StreamReader};
+use tonic::transport::{Channel, ClientTlsConfig, Identity};
+
+use super::repository::Repository;
+use crate::cluster::Layout;
+use crate::pki::Pairs;
+use crate::{api, files, machine};
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+const KEEP_ALIVE: Duration = Duration::from_secs(15);
+/// A copier that makes no progress for so long hangs, most likely on its disk.
+const STALL_TIMEOUT: Duration = Duration::from_secs(900);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+const PIECE_BYTES: usize = 48 << 10;
+
+/// A connection to the agent of a node.
+#[derive(Clone)]
+pub struct Agent(Channel);
+
+impl Agent {
+    pub async fn connect(layout: &Layout, node: &Node) -> Result<Agent> {
+        let name = node.metadata.name.as_deref().unwrap_or_default();
+        let what = format!("reach the node {name}");
+        let address = api::agent_address(node).ok_or_else(|| Error::tried(&what, "it has no address"))?;
+        // Agents serve only the identity of the API servers.
+        let (own, pairs) = (layout.identity("apiserver"), Pairs::lock(layout)?);
+        let identity = Identity::from_pem(files::read(&own.certificate)?, files::read(&own.key)?);
+        drop(pairs);
+        let verifier =
+            Bundle::of_cluster(&files::read(&own.ca)?).map_err(|error| Error::tried(&what, error))?.server_verifier();
+        // Another node may have the address by now, and must not get this one's keys.
+        let tls = ClientTlsConfig::new().identity(identity).domain_name(name);
+        let endpoint = Channel::from_shared(format!("https://{address}")).expect("an address makes a URL");
+        let endpoint = endpoint.tls_config_with_verifier(tls, verifier).map_err(|error| Error::tried(&what, error))?;
+        let endpoint = endpoint.http2_keep_alive_interval(KEEP_ALIVE);
+        let connected = async { endpoint.connect().await.map_err(|error| deepest_cause(&error)) };
+        in_time(&what, CONNECT_TIMEOUT, connected).await.map(Agent)
+    }
+
+    /// `title` begins the lines of progress.
+    pub async fn run<T: DeserializeOwned>(
+        &self,
+        title: &str,
+        job: &Job,
+        repositories: &mut [Repository<'_>],
+    ) -> Result<T> {
+        let (input, outgoing) = tokio::io::duplex(PIECE_BYTES);
+        let pieces =
+            ReaderStream::with_capacity(outgoing, PIECE_BYTES).map(|data| Piece { data: data.unwrap_or_default() });
+        let called = async {
+            VolumesClient::new(self.0.clone()).copy(pieces).await.map_err(|status| match status.code() {
+                tonic::Code::Unimplemented => "it runs an earlier release; type `keelson upgrade` there".to_owned(),
+                _ => status.message().to_owned(),
+            })
+        };
+        let incoming = in_time("start a copier on the node", CONNECT_TIMEOUT * 3, called).await?.into_inner();
+        let output =
+            incoming.map_ok(|piece| piece.data).map_err(|status| io::Error::other(status.message().to_owned()));
+        converse(title, job, repositories, StreamReader::new(output), input).await
+    }
+}
+
+fn deepest_cause(error: &dyn std::error::Error) -> String {
+    error.source().map_or_else(|| error.to_string(), deepest_cause)
+}
+
+/// `folder` is where a restore puts its files.
+pub async fn run_here<T: DeserializeOwned>(
+    title: &str,
+    job: &Job,
+    repository: &mut Repository<'_>,
+    folder: Option<&Path>,
+) -> Result<T> {
+    let binary = machine::component("nodeagent")?;
+    let start = || {
+        let (own, other) = std::os::unix::net::UnixStream::pair()?;
+        own.set_nonblocking(true)?;
+        let mut command = tokio::process::Command::new(&binary);
+        command.arg(ARGUMENT).arg(folder.unwrap_or("".as_ref())).stdin(Stdio::null()).stdout(OwnedFd::from(other));
+        Ok((command.kill_on_drop(true).spawn()?, tokio::net::UnixStream::from_std(own)?.into_split()))
+    };
+    let (_copier, (output, input)) = start().map_err(|error| Error::file("run", &binary, error))?;
+    converse(title, job, std::slice::from_mut(repository), output, input).await
+}
+
+async fn exchange<T>(step: impl Future<Output = io::Result<T>>) -> Result<T> {
+    match tokio::time::timeout(STALL_TIMEOUT, step).await {
+        Ok(Err(error)) => Err(Error::new(format!("the copier or its node has ended: {error}"))),
+        Ok(Ok(done)) => Ok(done),
+        Err(_) => Err(Error::new(format!("the copier has made no progress for {} s", STALL_TIMEOUT.as_secs()))),
+    }
+}
+
+async fn converse<T: DeserializeOwned>(
+    title: &str,
+    job: &Job,
+    repositories: &mut [Repository<'_>],
+    mut output: impl AsyncRead + Unpin,
+    mut input: impl AsyncWrite + Unpin,
+) -> Result<T> {
+    exchange(frame::send(&mut input, job, &[])).await?;
+    let (started, mut shown) = (Instant::now(), Instant::now());
+    loop {
+        match exchange(frame::receive(&mut output)).await? {
+            (Message::Request { repository, request }, payload) => {
+                let repository = repositories
+                    .get_mut(repository)
+                    .ok_or_else(|| Error::new("the node has asked for another repository"))?;
+                let served = tokio::time::timeout(STALL_TIMEOUT, repository.serve(request, payload)).await;
+                let (files, content): (Response, _) =
+                    served.map_err(|_| Error::new("the backups' disk does not respond"))??;
+                exchange(frame::send(&mut input, &files, &content)).await?;
+            }
+            // The lines come further apart as the work goes on, since they also end up in a log.
+            (Message::Progress(bytes), _) if shown.elapsed() >= PROGRESS_INTERVAL.max(started.elapsed() / 20) => {
+                say!("{title}: {} after {} s ...", size(bytes), started.elapsed().as_secs());
+                shown = Instant::now();
+            }
+            (Message::Progress(_), _) => {}
+            (Message::Done(outcome), _) => {
+                let result = outcome.map_err(|error| Error::new(format!("{error:.1000}")))?;
+                return serde_json::from_value(result).map_err(|error| Error::tried("read the copier's result", error));
+            }
+        }
+    }
+}

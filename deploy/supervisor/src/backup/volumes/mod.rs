@@ -1,0 +1,17 @@
+//! The volumes in a backup. Each has a restic repository beside the backup's file, which holds a [`Record`] of its snapshot.
+//!
+//! Nodes read and write the volumes, in [copiers](keelson_copier). Only this side touches the directory or the bucket.
+
+mod choice;
+pub mod copier;
+mod expiry;
+mod record;
+mod repository;
+mod series;
+mod take;
+
+pub use expiry::expire;
+pub use record::{Contents, Record};
+pub use repository::{Repository, Rights};
+pub use series::Series;
+pub use take::{Settings, count_left_out, take};

@@ -1,0 +1,93 @@
+//! What a backup says of its volumes.
+
+use std::path::Path;
+
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use keelson_cli::output::size;
+use keelson_cli::{Error, Result};
+use keelson_copier::{Consistency, Copied, Key};
+use keelson_objects::storage::directories::NODE;
+use serde::{Deserialize, Serialize};
+
+use crate::files;
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Contents {
+    pub records: Vec<Record>,
+    /// Why the data of other volumes is not in the backup, in a sentence for each reason.
+    pub left_out: Vec<String>,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Record {
+    pub volume: PersistentVolume,
+    pub claim: PersistentVolumeClaim,
+    /// Its path from the directory that has the backup's file.
+    pub repository: String,
+    pub key: Key,
+    pub copied: Result<Copied, String>,
+}
+
+impl Contents {
+    /// Its entry in the archive.
+    pub const FILE: &str = "volumes.json";
+
+    /// The backups of earlier releases have none.
+    pub fn of_unpacked(directory: &Path) -> Result<Contents> {
+        let file = directory.join(Self::FILE);
+        if !file.exists() {
+            return Ok(Contents::default());
+        }
+        serde_json::from_slice(&files::read(&file)?)
+            .map_err(|error| Error::tried("read the backup's list of volumes", error))
+    }
+
+    /// Returns a line for each thing that makes the backup partial.
+    pub fn flaws(&self) -> Vec<String> {
+        let lines =
+            |record: &Record| Vec::from_iter(record.flaws().iter().map(|flaw| format!("{}: {flaw}", record.title())));
+        self.records.iter().flat_map(lines).collect()
+    }
+}
+
+impl Record {
+    pub fn volume_name(&self) -> &str {
+        self.volume.metadata.name.as_deref().unwrap_or_default()
+    }
+
+    pub fn namespace(&self) -> &str {
+        self.claim.metadata.namespace.as_deref().unwrap_or_default()
+    }
+
+    pub fn claim_name(&self) -> &str {
+        self.claim.metadata.name.as_deref().unwrap_or_default()
+    }
+
+    pub fn node(&self) -> &str {
+        self.volume.metadata.labels.as_ref().and_then(|labels| labels.get(NODE)).map_or("", String::as_str)
+    }
+
+    /// Returns `namespace/claim`.
+    pub fn title(&self) -> String {
+        format!("{}/{}", self.namespace(), self.claim_name())
+    }
+
+    pub fn flaws(&self) -> &[String] {
+        self.copied.as_ref().map_or_else(std::slice::from_ref, |copied| &copied.flaws)
+    }
+
+    pub fn summary(&self) -> String {
+        let Ok(Copied { files, bytes, added_bytes, consistency, .. }) = &self.copied else {
+            return format!("{} on {}: not copied", self.title(), self.node());
+        };
+        let consistency = match consistency {
+            Consistency::Unchanged => "of one instant, without a pause".to_owned(),
+            Consistency::Paused { milliseconds } => format!("of one instant, with a pause of {milliseconds} ms"),
+            Consistency::Hooks => "not of one instant, between its hooks".to_owned(),
+            Consistency::Live => "not of one instant".to_owned(),
+        };
+        let (bytes, added) = (size(*bytes), size(*added_bytes));
+        format!("{} on {}: {files} file(s), {bytes}, {added} added; {consistency}", self.title(), self.node())
+    }
+}

@@ -1,0 +1,77 @@
+//! The names and the keys of repositories.
+//!
+//! Backups that share repositories form a series: those that one server takes with one passphrase, either by hand or on its schedule.
+//! So no other machine writes to a repository while it is pruned, no lock can go stale, and a schedule deletes nothing that a backup
+//! by hand needs. Keys are derived from a secret of the server, and tell a node nothing about the passphrase.
+
+use aws_lc_rs::hmac;
+use keelson_cli::{Error, Result};
+use keelson_copier::Key;
+
+use crate::cluster::{Cluster, Layout};
+use crate::files;
+
+/// In the configuration directory, and so in each backup: a restored server goes on with the same repositories.
+const SECRET: &str = "volume-backups.secret";
+
+pub struct Series {
+    key: hmac::Key,
+    /// Where its repositories are, from the directory that has the backups' files.
+    pub path: String,
+    /// What opens them with restic.
+    pub password: String,
+}
+
+impl Series {
+    /// The caller holds the [lock](crate::backup::workspace::lock).
+    pub fn open(layout: &Layout, kind: &str, passphrase: Option<&str>) -> Result<Series> {
+        let file = layout.configuration().join(SECRET);
+        if !file.try_exists().map_err(|error| Error::file("read", &file, error))? {
+            files::write(&file, hex::encode(rand::random::<[u8; 32]>()).as_bytes(), 0o600)?;
+        }
+        let secret = files::text(&file)?;
+        if hex::decode_to_slice(&secret, &mut [0; 32]).is_err() {
+            return Err(Error::new(format!("{} is damaged", file.display()))
+                .hint("delete it; earlier backups stay good, and the next one copies all data anew"));
+        }
+        Ok(Series::derive(&secret, &Cluster::demand(layout)?.node_names()[0], kind, passphrase))
+    }
+
+    fn derive(secret: &str, server: &str, kind: &str, passphrase: Option<&str>) -> Series {
+        let key = |bytes: &[u8]| hmac::Key::new(hmac::HMAC_SHA512, bytes);
+        // Restic trims what it reads from a password file.
+        let password = passphrase.map(str::trim).filter(|trimmed| !trimmed.is_empty()).unwrap_or(secret).to_owned();
+        let key = key(hmac::sign(&key(secret.as_bytes()), format!("{server}\n{kind}\n{password}").as_bytes()).as_ref());
+        let path = format!("keelson-volumes/{kind}-{}", hex::encode(&hmac::sign(&key, b"name").as_ref()[..6]));
+        Series { key, path, password }
+    }
+
+    /// The volume's name keeps a later claim of the same name, perhaps another team's, out of the repository.
+    pub fn repository(&self, namespace: &str, claim: &str, volume: &str) -> String {
+        format!("{}/{namespace}_{claim:.100}_{volume}", self.path)
+    }
+
+    pub fn key(&self, repository: &str) -> Key {
+        Key(hex::encode(hmac::sign(&self.key, repository.as_bytes())))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::HashSet;
+
+    use super::*;
+
+    #[test]
+    fn no_two_series_or_repositories_share_a_name_or_a_key() {
+        let all = [
+            Series::derive("1", "a", "manual", Some("p")),
+            Series::derive("2", "a", "manual", Some("p")),
+            Series::derive("1", "b", "manual", Some("p")),
+            Series::derive("1", "a", "scheduled", Some("p")),
+            Series::derive("1", "a", "manual", None),
+        ];
+        let texts = all.iter().flat_map(|series| [series.path.clone(), series.key("x").0, series.key("y").0]);
+        assert_eq!(texts.collect::<HashSet<_>>().len(), 15);
+    }
+}

@@ -1,0 +1,197 @@
+//! Has all nodes copy their volumes. What fails for one volume goes into its record, and the others are copied all the same.
+
+use std::collections::{BTreeMap, HashSet};
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use k8s_openapi::api::core::v1::{Namespace, Node, PersistentVolume, PersistentVolumeClaim, Pod};
+use keelson_cli::{Error, Result, in_time, output, say};
+use keelson_client::{Client, ListOptions, Patch};
+use keelson_copier::{Copied, Job, Source};
+use keelson_objects::storage::backups::LAST_BACKUP;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use super::choice::{self, Choice};
+use super::copier::{Agent, run_here};
+use super::record::{Contents, Record};
+use super::repository::{Repository, Rights};
+use super::series::Series;
+use crate::api;
+use crate::backup::objects::Objects;
+use crate::cluster::Layout;
+
+/// Each node copies one group of volumes at a time.
+const PARALLEL_NODES: usize = 4;
+const API_TIMEOUT: Duration = Duration::from_secs(60);
+/// A backup without volumes needs no API server, and does not wait long for one.
+const COUNT_TIMEOUT: Duration = Duration::from_secs(3);
+
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub struct Settings {
+    /// It holds for the claims that name none.
+    pub max_pause: Duration,
+}
+
+async fn choose(client: &Client, timeout: Duration) -> Result<Choice> {
+    let (volumes, claims, namespaces) =
+        (client.all::<PersistentVolume>(), client.all::<PersistentVolumeClaim>(), client.all::<Namespace>());
+    let all = ListOptions::default();
+    let listed = async { tokio::try_join!(volumes.list(&all), claims.list(&all), namespaces.list(&all)) };
+    let (volumes, claims, namespaces) = in_time("list the volumes", timeout, listed).await?;
+    Ok(choice::choose(volumes.items, claims.items, &namespaces.items))
+}
+
+/// `reason` is why the volumes that are still wanted were left out.
+fn sentences(mut choice: Choice, reason: &'static str) -> Vec<String> {
+    choice.left_out.extend((!choice.wanted.is_empty()).then_some((reason, choice.wanted.len())));
+    choice
+        .left_out
+        .iter()
+        .map(|(reason, count)| format!("The data of {count} volume(s) is left out: {reason}."))
+        .collect()
+}
+
+/// For a backup without volumes.
+pub async fn count_left_out(layout: &Layout) -> Contents {
+    let left_out = match async { choose(&api::client(layout)?, COUNT_TIMEOUT).await }.await {
+        Ok(choice) => sentences(choice, "this is a backup without --volumes"),
+        Err(_) => vec!["The data of all volumes is left out.".to_owned()],
+    };
+    Contents { records: Vec::new(), left_out }
+}
+
+struct Taking<'a> {
+    layout: &'a Layout,
+    client: Client,
+    objects: &'a Objects<'a>,
+    series: &'a Series,
+    tag: &'a str,
+    max_pause: Duration,
+    /// Deriving the key from the password takes 128 MiB.
+    preparing: tokio::sync::Mutex<()>,
+}
+
+/// `tag` marks the snapshots as this backup's.
+pub async fn take(
+    layout: &Layout,
+    objects: &Objects<'_>,
+    series: &Series,
+    tag: &str,
+    Settings { max_pause }: Settings,
+) -> Result<Contents> {
+    let taking =
+        Taking { layout, client: api::client(layout)?, objects, series, tag, max_pause, preparing: Default::default() };
+    let mut by_node: BTreeMap<String, Vec<Record>> = BTreeMap::new();
+    for (volume, claim) in choose(&taking.client, API_TIMEOUT).await?.wanted {
+        let names = [&claim.metadata.namespace, &claim.metadata.name, &volume.metadata.name]
+            .map(|it| it.as_deref().unwrap_or_default());
+        let repository = series.repository(names[0], names[1], names[2]);
+        let record = Record { key: series.key(&repository), repository, volume, claim, copied: Err(String::new()) };
+        by_node.entry(record.node().to_owned()).or_default().push(record);
+    }
+    let nodes = futures::stream::iter(by_node).map(|(node, records)| taking.of_node(node, records));
+    let mut records = nodes.buffer_unordered(PARALLEL_NODES).concat().await;
+    records.sort_by_key(Record::title);
+
+    let mut after = choose(&taking.client, API_TIMEOUT).await?;
+    // A claim that was deleted meanwhile does not make the backup partial.
+    let still_wanted: HashSet<_> = after.wanted.iter().map(|(volume, _)| &volume.metadata.name).collect();
+    records.retain(|record| record.flaws().is_empty() || still_wanted.contains(&record.volume.metadata.name));
+    let recorded: HashSet<_> = records.iter().map(|record| &record.volume.metadata.name).collect();
+    after.wanted.retain(|(volume, _)| !recorded.contains(&volume.metadata.name));
+    Ok(Contents { records, left_out: sentences(after, "they were created during the backup") })
+}
+
+impl Taking<'_> {
+    async fn of_node(&self, node: String, mut records: Vec<Record>) -> Vec<Record> {
+        let reached = async {
+            let found = in_time("read its node", API_TIMEOUT, self.client.all::<Node>().get(&node)).await?;
+            let own = ListOptions::fields(format!("spec.nodeName={node}"));
+            let pods = in_time("list its pods", API_TIMEOUT, self.client.all::<Pod>().list(&own)).await?.items;
+            Ok((Agent::connect(self.layout, &found).await?, pods))
+        };
+        let (agent, pods) = match reached.await {
+            Ok(reached) => reached,
+            Err(error) => {
+                note(&mut records, Err(error));
+                return records;
+            }
+        };
+        let mut groups = choice::groups(records, &pods);
+        for group in &mut groups {
+            let outcome = self.copy(&agent, group).await;
+            note(group, outcome);
+        }
+        groups.concat()
+    }
+
+    async fn copy(&self, agent: &Agent, group: &[Record]) -> Result<Vec<Copied>> {
+        let title = Vec::from_iter(group.iter().map(Record::title)).join(", ");
+        let (mut repositories, mut volumes) = (Vec::new(), Vec::new());
+        for record in group {
+            let mut repository = Repository::new(self.objects, &record.repository, Rights::All);
+            let prepare = Job::Prepare { key: record.key.clone(), password: self.series.password.clone() };
+            let _alone = self.preparing.lock().await;
+            run_here::<()>(&title, &prepare, &mut repository, None).await?;
+            repository.rights = Rights::Append;
+            repositories.push(repository);
+            volumes.push(Source {
+                name: record.volume_name().to_owned(),
+                key: record.key.clone(),
+                tag: self.tag.to_owned(),
+            });
+        }
+        let job = Job::BackUp { volumes, max_pause: choice::max_pause(group, self.max_pause) };
+        let copies = agent.run(&title, &job, &mut repositories).await?;
+        for repository in &repositories {
+            repository.require_known_packs().await?;
+        }
+        Ok(copies)
+    }
+}
+
+fn note(records: &mut [Record], outcome: Result<Vec<Copied>>) {
+    for (position, record) in records.iter_mut().enumerate() {
+        let copies = outcome.as_ref().map_err(Error::to_string);
+        record.copied =
+            copies.and_then(|all| all.get(position).cloned().ok_or_else(|| "the node has left it out".to_owned()));
+        say!("{}", record.summary());
+    }
+}
+
+impl Contents {
+    /// For a backup that is stored at `location`: notes that on its volumes, says what it lacks, and fails if it is partial.
+    pub async fn announce(&self, layout: &Layout, location: &str) -> Result<()> {
+        if !self.records.is_empty()
+            && let Err(error) = self.annotate(layout).await
+        {
+            output::warn(format_args!("Warning: `keelson volumes` does not show this backup: {error}"));
+        }
+        // Scripts of earlier releases read the standard output.
+        self.left_out.iter().for_each(output::warn);
+        match self.flaws() {
+            none if none.is_empty() => Ok(()),
+            flaws => Err(Error::new(format!("{location} is saved, but it is partial"))
+                .listing(flaws)
+                .hint("remove the cause and take another; the annotation keelson.dev/backup=false leaves a claim out")),
+        }
+    }
+
+    async fn annotate(&self, layout: &Layout) -> Result<()> {
+        let volumes = api::client(layout)?.all::<PersistentVolume>();
+        for record in &self.records {
+            let Some(copied) = record.copied.as_ref().ok().filter(|copied| copied.flaws.is_empty()) else { continue };
+            let patch =
+                Patch::Merge(json!({"metadata": {"annotations": {LAST_BACKUP: format!("{:.0}", copied.time)}}}));
+            let patched = async {
+                match volumes.patch(record.volume_name(), &patch).await {
+                    Err(error) if !error.is_not_found() => Err(error),
+                    _ => Ok(()),
+                }
+            };
+            in_time("annotate a volume", API_TIMEOUT, patched).await?;
+        }
+        Ok(())
+    }
+}

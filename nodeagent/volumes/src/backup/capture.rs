@@ -1,0 +1,157 @@
+//! Sets aside what has changed in a volume while its pods are paused, so that they do not wait for hashing or for the network.
+//!
+//! The list of all entries and the changed files go into two files without a name, of which a crash leaves nothing. On XFS and btrfs
+//! the kernel shares their blocks instead of copying them. A snapshot of the file system would take the place of this module.
+
+use std::fs::File;
+use std::io::{self, BufReader, BufWriter, Read as _, Seek as _, SeekFrom, Write as _};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Instant;
+
+use jiff::Timestamp;
+use prost::Message as _;
+
+use super::entry::Entry;
+use super::pass::{Account, Content, Item, charge};
+use super::walk::{Found, Walk, unreadable};
+use crate::freezer::require_before;
+use crate::kernel::{Disk, next_data};
+use crate::untrusted::Handle;
+
+/// The deadline and the room are checked after so many bytes.
+const PIECE_BYTES: u64 = 8 << 20;
+/// Blocks can be shared only at offsets that are multiples of their size.
+const ALIGNMENT: u64 = 4096;
+
+#[derive(prost::Message)]
+struct Line {
+    #[prost(message, required)]
+    entry: Entry,
+    /// Where the content is in the data, if the entry has changed.
+    #[prost(uint64, optional)]
+    offset: Option<u64>,
+    #[prost(string, optional)]
+    flaw: Option<String>,
+}
+
+pub struct Capture {
+    list: BufWriter<File>,
+    lines: u64,
+    data: File,
+    end: u64,
+    unallocated_bytes: u64,
+    unchecked_bytes: u64,
+    /// So much of the disk stays free.
+    reserve: u64,
+    deadline: Instant,
+}
+
+/// By default, kept volumes are erased below 15 % and pods are evicted below 10 %. A disk that is that full still lends a little.
+fn reserve(Disk { size, free }: Disk) -> u64 {
+    (size / 100 * 16).min(free - (free / 20).min(256 << 20))
+}
+
+impl Capture {
+    /// `earlier` is of the last pass, and the pods have stood still since `paused`.
+    pub fn take(
+        folder: &Path,
+        walk: Walk,
+        earlier: &Account,
+        paused: Timestamp,
+        deadline: Instant,
+    ) -> io::Result<Capture> {
+        let (list, data) = (BufWriter::new(tempfile::tempfile_in(folder)?), tempfile::tempfile_in(folder)?);
+        let reserve = reserve(Disk::of(&data)?);
+        let mut capture =
+            Capture { list, lines: 0, data, end: 0, unallocated_bytes: 0, unchecked_bytes: 0, reserve, deadline };
+        for found in walk {
+            let line = match found {
+                Ok(found) if earlier.has(&found.entry) => Line { entry: found.entry, ..Line::default() },
+                Ok(found) => capture.set_aside(found, paused)?,
+                Err(flaw) => Line { flaw: Some(flaw), ..Line::default() },
+            };
+            let encoded = line.encode_to_vec();
+            capture.list.write_all(&encoded.len().to_ne_bytes())?;
+            capture.list.write_all(&encoded)?;
+            capture.lines += 1;
+            capture.spend(encoded.len() as u64)?;
+        }
+        Ok(capture)
+    }
+
+    fn set_aside(&mut self, Found { entry, handle, .. }: Found, paused: Timestamp) -> io::Result<Line> {
+        let offset = self.end;
+        if handle.metadata().is_file() {
+            match charge(&mut self.unallocated_bytes, &handle).and_then(|()| handle.reader()) {
+                Ok(file) => self.append(&file, entry.size)?,
+                Err(error) => return Ok(Line { flaw: Some(unreadable(entry.path(), &error)), ..Line::default() }),
+            }
+        }
+        let changed = Entry::read(&Handle::open(&handle.path())?, entry.path())?.changed();
+        if changed != entry.changed() || (paused..Timestamp::now()).contains(&changed) {
+            return Err(io::Error::other("something other than its paused pods writes to it"));
+        }
+        Ok(Line { entry, offset: Some(offset), flaw: None })
+    }
+
+    fn append(&mut self, mut file: &File, size: u64) -> io::Result<()> {
+        let mut position = 0;
+        while let Some(extent) = next_data(file, position)?.filter(|extent| extent.start < size) {
+            position = extent.end.min(size);
+            file.seek(SeekFrom::Start(extent.start))?;
+            self.data.seek(SeekFrom::Start(self.end + extent.start))?;
+            for start in (extent.start..position).step_by(PIECE_BYTES as usize) {
+                let copied = io::copy(&mut file.take(PIECE_BYTES.min(position - start)), &mut self.data)?;
+                self.spend(copied.max(ALIGNMENT))?;
+            }
+        }
+        self.end += size.next_multiple_of(ALIGNMENT);
+        Ok(())
+    }
+
+    fn spend(&mut self, bytes: u64) -> io::Result<()> {
+        self.unchecked_bytes += bytes;
+        if self.unchecked_bytes >= PIECE_BYTES {
+            self.unchecked_bytes = 0;
+            if Disk::of(&self.data)?.free < self.reserve {
+                return Err(io::Error::other("its node has no room for a second copy of the files that change"));
+            }
+        }
+        require_before(self.deadline)
+    }
+
+    pub fn into_items(self) -> io::Result<impl Iterator<Item = Result<Item, String>>> {
+        let mut list = BufReader::new(self.list.into_inner()?);
+        list.rewind()?;
+        // The last file may end in a hole.
+        self.data.set_len(self.end)?;
+        let data = Arc::new(self.data);
+        let mut next_line = move || -> io::Result<Line> {
+            let mut length = [0; size_of::<usize>()];
+            list.read_exact(&mut length)?;
+            let mut encoded = Vec::new();
+            list.by_ref().take(usize::from_ne_bytes(length) as u64).read_to_end(&mut encoded)?;
+            Ok(Line::decode(&encoded[..])?)
+        };
+        Ok((0..self.lines).map(move |_| {
+            let Line { entry, offset, flaw } =
+                next_line().map_err(|error| format!("cannot read what was set aside: {error}"))?;
+            let content =
+                offset.map_or(Content::Unchanged, |start| Content::Range(data.clone(), start..start + entry.size));
+            // A changed file may have dirty pages, through which it changes again unnoticed.
+            flaw.map_or(Ok(Item { entry, is_settled: offset.is_none(), content }), Err)
+        }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_capture_leaves_room_for_the_pods() {
+        let lent = |free: u64| (free << 30) - reserve(Disk { size: 100 << 30, free: free << 30 });
+        assert_eq!([60, 17, 12, 0].map(lent), [44 << 30, 1 << 30, 256 << 20, 0]);
+    }
+}

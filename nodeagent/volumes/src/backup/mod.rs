@@ -1,0 +1,104 @@
+//! Backs up the volumes that some pods share, as of one instant.
+//!
+//! They are copied while the pods run. If anything has changed since, the pods are paused while the changed files are set aside, and a
+//! last pass stores those. Pods with hooks are not paused: their last pass runs between the hooks.
+
+mod capture;
+mod entry;
+mod pass;
+mod volume;
+mod walk;
+
+use std::io;
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use jiff::Timestamp;
+use keelson_copier::{Consistency, Copied, Source};
+
+use crate::agent::{Request, ask};
+use crate::freezer::{Freezer, while_frozen};
+use crate::link::Link;
+use capture::Capture;
+use volume::Volume;
+
+/// During a longer pass so much may have changed that another one shortens the pause.
+const SHORT_PASS: Duration = Duration::from_secs(20);
+const MAX_PASSES_AHEAD: usize = 3;
+
+pub fn back_up(
+    link: &Arc<Link>,
+    agent: &UnixStream,
+    folder: &Path,
+    sources: &[Source],
+    max_pause: Duration,
+) -> io::Result<Vec<Copied>> {
+    let opened = sources.iter().enumerate().map(|(repository, source)| Volume::open(link, folder, repository, source));
+    let mut volumes = opened.collect::<io::Result<Vec<_>>>()?;
+    let mut is_unchanged = copy_live(&mut volumes, if max_pause.is_zero() { 1 } else { MAX_PASSES_AHEAD })?;
+    let (mut consistency, mut flaws, mut paused) = (Consistency::Live, Vec::new(), None);
+
+    let begin = Request::Begin(sources.iter().map(|source| source.name.clone()).collect());
+    let has_hooks =
+        link.waiting(|| ask(agent, &begin)).inspect_err(|error| flaws.push(error.to_string())).unwrap_or(false);
+    if has_hooks {
+        (is_unchanged, consistency) = (copy_live(&mut volumes, 1)?, Consistency::Hooks);
+    } else if !is_unchanged && !max_pause.is_zero() {
+        match pause(agent, folder, &volumes, max_pause) {
+            Ok(taken) => paused = Some(taken),
+            Err(error) if error.kind() == io::ErrorKind::TimedOut => {
+                flaws.push(format!(
+                    "a pause of {max_pause:?} is too short for the files that change; raise --max-pause"
+                ));
+            }
+            Err(error) => flaws.push(error.to_string()),
+        }
+    }
+    flaws.extend(link.waiting(|| ask::<()>(agent, &Request::End)).err().map(|error| error.to_string()));
+
+    if let Some(Paused { time, length, captures }) = paused {
+        for (volume, capture) in volumes.iter_mut().zip(captures) {
+            volume.copy(time, capture.into_items()?)?;
+        }
+        consistency = Consistency::Paused { milliseconds: length.as_millis() as u64 };
+    } else if is_unchanged {
+        consistency = Consistency::Unchanged;
+    }
+    volumes.into_iter().map(|volume| volume.publish(consistency, &flaws)).collect()
+}
+
+/// Returns true if nothing has changed during the last pass.
+fn copy_live(volumes: &mut [Volume<'_>], max_passes: usize) -> io::Result<bool> {
+    for _ in 0..max_passes {
+        let started = Instant::now();
+        volumes.iter_mut().try_for_each(Volume::copy_live)?;
+        if Volume::are_unchanged(volumes)? {
+            return Ok(true);
+        }
+        if started.elapsed() < SHORT_PASS {
+            break;
+        }
+    }
+    Ok(false)
+}
+
+struct Paused {
+    time: Timestamp,
+    length: Duration,
+    captures: Vec<Capture>,
+}
+
+fn pause(agent: &UnixStream, folder: &Path, volumes: &[Volume<'_>], max_pause: Duration) -> io::Result<Paused> {
+    // This deadline comes before the agent's own.
+    let deadline = Instant::now() + max_pause;
+    let freezers: Vec<Freezer> = ask(agent, &Request::Pause(max_pause))?;
+    let started = Instant::now();
+    while_frozen(&freezers, deadline, || {
+        let time = Timestamp::now();
+        let take = |volume: &Volume<'_>| Capture::take(folder, volume.walk()?, &volume.account, time, deadline);
+        let captures = volumes.iter().map(take).collect::<io::Result<_>>()?;
+        Ok(Paused { time, length: started.elapsed(), captures })
+    })
+}

@@ -1,0 +1,192 @@
+//! One pass: the library makes a snapshot of a list of files, and reads those that differ from the snapshot before.
+
+use std::fs::File;
+use std::hash::{BuildHasher as _, RandomState};
+use std::io::{self, Read};
+use std::ops::Range;
+use std::os::unix::fs::{FileExt as _, MetadataExt as _};
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use keelson_copier::TOP;
+use nix::fcntl::{FcntlArg, OFlag, fcntl};
+use parking_lot::Mutex;
+use rustic_core::repofile::SnapshotFile;
+use rustic_core::{BackupOptions, OpenStatus, ReadSource, ReadSourceEntry, Repository, RusticResult};
+
+use super::entry::Entry;
+use super::walk::{Found, unreadable};
+use crate::kernel;
+use crate::link::Link;
+use crate::repository::failure;
+use crate::untrusted::Handle;
+
+const MAX_NAMED_FLAWS: usize = 5;
+/// Holes, and a file under each further name, are read like data and cost a tenant no room. Without a limit, one volume could keep
+/// the backup of all busy for months.
+const MAX_UNALLOCATED_BYTES: u64 = 1 << 40;
+
+pub struct Item {
+    pub entry: Entry,
+    pub is_settled: bool,
+    pub content: Content,
+}
+
+pub enum Content {
+    Live(Arc<Handle>),
+    Range(Arc<File>, Range<u64>),
+    /// The snapshot before has it.
+    Unchanged,
+}
+
+impl From<Found> for Item {
+    fn from(Found { entry, handle, is_settled }: Found) -> Item {
+        Item { entry, is_settled, content: Content::Live(handle) }
+    }
+}
+
+/// What a pass has stored, and what it could not.
+#[derive(Default)]
+pub struct Account {
+    hasher: RandomState,
+    /// The hashes of the settled entries, sorted at the end.
+    settled: Vec<u64>,
+    /// The same for the files whose content could not be read.
+    unread: Vec<u64>,
+    files: u64,
+    unallocated_bytes: u64,
+    pub flaws: Vec<String>,
+}
+
+impl Account {
+    /// Returns true if the snapshot has the file as it is now.
+    pub fn has(&self, entry: &Entry) -> bool {
+        let hash = self.hasher.hash_one(entry);
+        self.settled.binary_search(&hash).is_ok() && self.unread.binary_search(&hash).is_err()
+    }
+
+    fn note(&mut self, flaw: String) {
+        match self.flaws.len() {
+            ..MAX_NAMED_FLAWS => self.flaws.push(flaw),
+            MAX_NAMED_FLAWS => self.flaws.push("more files cannot be read".to_owned()),
+            _ => {}
+        }
+    }
+}
+
+pub fn run(
+    link: &Arc<Link>,
+    repository: Repository<OpenStatus>,
+    parent: Option<&SnapshotFile>,
+    snapshot: SnapshotFile,
+    items: impl Iterator<Item = Result<Item, String>> + Send + 'static,
+) -> io::Result<(SnapshotFile, Account)> {
+    let mut options = BackupOptions::default().no_scan(true);
+    options.parent_opts.force = parent.is_none();
+    options.parent_opts.parents.extend(parent.map(|parent| parent.id.to_hex().to_string()));
+    // Version 0.13 has this flag the wrong way round: only with it does it compare inodes (`Parent::is_parent`).
+    options.parent_opts.ignore_inode = true;
+    let shared = Shared { link: link.clone(), account: Arc::default() };
+    let (link, for_files) = (link.clone(), shared.clone());
+    let entries =
+        items.take_while(move |_| link.advance(0).is_ok()).filter_map(move |item| for_files.admit(item).map(Ok));
+    let source = Source(Mutex::new(Some(Box::new(entries))));
+    let repository = repository.to_indexed_ids().map_err(failure)?;
+    let snapshot = repository.archive(&options, &source, snapshot, &[PathBuf::from("/").join(TOP)]).map_err(failure)?;
+    shared.link.check()?;
+    let mut account = std::mem::take(&mut *shared.account.lock());
+    // The library leaves out a file at any error, and only logs that.
+    let stored = snapshot.summary.as_ref().map_or(0, |summary| summary.total_files_processed);
+    if stored + account.unread.len() as u64 != account.files {
+        return Err(io::Error::other(format!("only {stored} of {} files were stored", account.files)));
+    }
+    account.settled.sort_unstable();
+    account.unread.sort_unstable();
+    Ok((snapshot, account))
+}
+
+#[derive(Clone)]
+struct Shared {
+    link: Arc<Link>,
+    account: Arc<Mutex<Account>>,
+}
+
+impl Shared {
+    fn admit(&self, item: Result<Item, String>) -> Option<ReadSourceEntry<Reader>> {
+        let item = item.map_err(|flaw| self.account.lock().note(flaw)).ok()?;
+        let (path, node) = (item.entry.path().to_owned(), item.entry.node(item.is_settled));
+        let mut account = self.account.lock();
+        let hash = account.hasher.hash_one(&item.entry);
+        account.settled.extend(item.is_settled.then_some(hash));
+        account.files += u64::from(!node.is_dir());
+        Some(ReadSourceEntry { path, node, open: Some(Reader { item, hash, shared: self.clone() }) })
+    }
+}
+
+type Entries = Box<dyn Iterator<Item = RusticResult<ReadSourceEntry<Reader>>> + Send>;
+
+struct Source(Mutex<Option<Entries>>);
+
+impl ReadSource for Source {
+    type Open = Reader;
+    type Iter = Entries;
+
+    fn size(&self) -> RusticResult<Option<u64>> {
+        Ok(None)
+    }
+
+    fn entries(&self) -> Entries {
+        self.0.lock().take().expect("the library lists a source once")
+    }
+}
+
+/// It opens its file at the first read, and ends at the size that the entry has.
+struct Reader {
+    item: Item,
+    hash: u64,
+    shared: Shared,
+}
+
+/// Counts what reading the file takes beyond the room that it occupies.
+pub fn charge(unallocated_bytes: &mut u64, handle: &Handle) -> io::Result<()> {
+    let found = handle.metadata();
+    let total =
+        unallocated_bytes.saturating_add(found.size().saturating_sub(found.blocks() * 512 / found.nlink().max(1)));
+    if total > MAX_UNALLOCATED_BYTES {
+        return Err(io::Error::other("the holes and the hard links of the volume stand for more than 1 TiB"));
+    }
+    *unallocated_bytes = total;
+    Ok(())
+}
+
+impl Reader {
+    fn try_read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        if let Content::Live(handle) = &self.item.content {
+            charge(&mut self.shared.account.lock().unallocated_bytes, handle)?;
+            let file = handle.reader()?;
+            // Without it, reading a volume writes each of its inodes.
+            let _ = fcntl(&file, FcntlArg::F_SETFL(OFlag::O_NOATIME));
+            kernel::settle(&file)?;
+            self.item.content = Content::Range(Arc::new(file), 0..self.item.entry.size);
+        }
+        let Content::Range(file, rest) = &mut self.item.content else {
+            return Err(io::Error::other("the copy that was taken ahead is not in the repository"));
+        };
+        let most = (rest.end - rest.start).min(buffer.len() as u64) as usize;
+        let count = if most == 0 { 0 } else { file.read_at(&mut buffer[..most], rest.start)? };
+        rest.start += count as u64;
+        self.shared.link.advance(count).map(|()| count)
+    }
+}
+
+impl Read for Reader {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.try_read(buffer).map_err(|error| {
+            let mut account = self.shared.account.lock();
+            account.unread.push(self.hash);
+            account.note(unreadable(self.item.entry.path(), &error));
+            // The caller would try some kinds again, and the file has been counted as left out.
+            io::Error::other(error)
+        })
+    }
+}

@@ -1,0 +1,132 @@
+//! One volume during its backup, with the newest snapshot of it.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
+use keelson_copier::{Consistency, Copied, Source};
+use rustic_core::repofile::SnapshotFile;
+
+use super::pass::{self, Account, Item};
+use super::walk::Walk;
+use crate::kernel::yielding;
+use crate::link::Link;
+use crate::repository::{Backend, plain_name};
+
+/// Notices that the parent snapshot lacks data, which the library only logs.
+struct DamagedParent(AtomicBool);
+
+static DAMAGED_PARENT: DamagedParent = DamagedParent(AtomicBool::new(false));
+
+impl log::Log for DamagedParent {
+    fn enabled(&self, metadata: &log::Metadata<'_>) -> bool {
+        metadata.target() == "rustic_core::archiver::parent"
+    }
+
+    fn log(&self, record: &log::Record<'_>) {
+        self.0.fetch_or(self.enabled(record.metadata()), Ordering::Relaxed);
+    }
+
+    fn flush(&self) {}
+}
+
+pub struct Volume<'a> {
+    link: &'a Arc<Link>,
+    source: &'a Source,
+    directory: PathBuf,
+    backend: Arc<Backend>,
+    /// That of the last pass, or before the first one that of the last backup.
+    newest: Option<SnapshotFile>,
+    /// The last pass has found all as the one before it had.
+    is_as_before: bool,
+    added_bytes: u64,
+    pub account: Account,
+}
+
+impl<'a> Volume<'a> {
+    pub fn open(link: &'a Arc<Link>, folder: &Path, repository: usize, source: &'a Source) -> io::Result<Volume<'a>> {
+        if log::set_logger(&DAMAGED_PARENT).is_ok() {
+            log::set_max_level(log::LevelFilter::Warn);
+        }
+        let (directory, backend) = (folder.join(plain_name(source.name.as_ref())?), Backend::new(link, repository));
+        let opened = backend.open(&source.key)?;
+        // Without a parent, all files are read and none is sent again.
+        let newest = yielding(|| opened.get_snapshot_from_str("latest", |_| true).ok());
+        Ok(Volume {
+            link,
+            source,
+            directory,
+            backend,
+            newest,
+            is_as_before: false,
+            added_bytes: 0,
+            account: Account::default(),
+        })
+    }
+
+    pub fn walk(&self) -> io::Result<Walk> {
+        Walk::new(&self.directory)
+    }
+
+    /// Copies the volume while it may change.
+    pub fn copy_live(&mut self) -> io::Result<()> {
+        let items = |walk: Walk| walk.map(|found| found.map(Item::from));
+        self.copy(Timestamp::now(), items(self.walk()?))?;
+        // The library does not store a directory that equals the parent's, even if the repository has lost that one.
+        if DAMAGED_PARENT.0.swap(false, Ordering::Relaxed) {
+            self.newest = None;
+            self.copy(Timestamp::now(), items(self.walk()?))?;
+        }
+        Ok(())
+    }
+
+    pub fn copy(
+        &mut self,
+        time: Timestamp,
+        items: impl Iterator<Item = Result<Item, String>> + Send + 'static,
+    ) -> io::Result<()> {
+        let mut snapshot =
+            SnapshotFile { time: time.to_zoned(TimeZone::UTC), hostname: "keelson".into(), ..Default::default() };
+        snapshot.tags.add(self.source.tag.clone());
+        let (repository, parent) = (self.backend.open(&self.source.key)?, self.newest.take());
+        (snapshot, self.account) = yielding(|| pass::run(self.link, repository, parent.as_ref(), snapshot, items))?;
+        self.is_as_before = parent.is_some_and(|parent| parent.tree == snapshot.tree) && self.account.flaws.is_empty();
+        self.added_bytes += snapshot.summary.as_ref().map_or(0, |summary| summary.data_added_packed);
+        self.newest = Some(snapshot);
+        Ok(())
+    }
+
+    /// Returns true if the snapshots of all these volumes are of one instant: two walks that agree enclose one.
+    pub fn are_unchanged(volumes: &[Volume<'_>]) -> io::Result<bool> {
+        if volumes.iter().all(|volume| volume.is_as_before) {
+            return Ok(true);
+        }
+        for volume in volumes {
+            for found in volume.walk()? {
+                volume.link.advance(0)?;
+                if !found.is_ok_and(|found| volume.account.has(&found.entry)) {
+                    return Ok(false);
+                }
+            }
+        }
+        Ok(true)
+    }
+
+    pub fn publish(self, consistency: Consistency, flaws: &[String]) -> io::Result<Copied> {
+        let snapshot = self.newest.expect("a pass has run");
+        self.backend.publish(&snapshot.id)?;
+        let summary = snapshot.summary.unwrap_or_default();
+        Ok(Copied {
+            snapshot: snapshot.id.to_hex().to_string(),
+            time: snapshot.time.timestamp(),
+            consistency,
+            files: summary.total_files_processed,
+            bytes: summary.total_bytes_processed,
+            added_bytes: self.added_bytes,
+            flaws: [flaws, &self.account.flaws].concat(),
+        })
+    }
+}

@@ -1,0 +1,62 @@
+//! The system calls of a copier that the standard library lacks.
+
+use std::fs::File;
+use std::io;
+use std::ops::Range;
+use std::os::fd::{AsFd, AsRawFd as _};
+
+use nix::errno::Errno;
+use nix::unistd::{Whence, lseek};
+
+/// Runs `work` with less claim to the disk and the CPU than others have. The threads that it starts inherit that.
+pub fn yielding<T: Send>(work: impl FnOnce() -> T + Send) -> T {
+    const THIS_THREAD: (libc::c_long, libc::c_long) = (1, 0);
+    // The last level of the class "best effort" (ioprio_set(2)). The class "idle" would never finish beside a busy database.
+    const LOW: libc::c_long = 2 << 13 | 7;
+    let lowered = || {
+        // SAFETY: both calls take plain numbers. One that is refused leaves the priority as it is.
+        unsafe {
+            libc::syscall(libc::SYS_ioprio_set, THIS_THREAD.0, THIS_THREAD.1, LOW);
+            libc::nice(5);
+        }
+        work()
+    };
+    std::thread::scope(|scope| scope.spawn(lowered).join()).unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
+
+/// Makes sure that each write to the file is either visible from now on, or changes its ctime later.
+///
+/// A store through a shared mapping sets the times only if its page is clean, so dirty pages are written out. A `write` sets them
+/// before it copies its bytes, and the search for data waits for one that is under way.
+pub fn settle(file: &File) -> io::Result<()> {
+    let flags = libc::SYNC_FILE_RANGE_WAIT_BEFORE | libc::SYNC_FILE_RANGE_WRITE | libc::SYNC_FILE_RANGE_WAIT_AFTER;
+    // SAFETY: the call takes plain numbers, and the descriptor is open.
+    Errno::result(unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, flags) })?;
+    next_data(file, 0).map(drop)
+}
+
+/// Returns the first range at or after `offset` that is no hole.
+pub fn next_data(file: &File, offset: u64) -> io::Result<Option<Range<u64>>> {
+    let found = lseek(file, offset.cast_signed(), Whence::SeekData)
+        .and_then(|start| Ok(start.cast_unsigned()..lseek(file, start, Whence::SeekHole)?.cast_unsigned()));
+    match found {
+        Err(Errno::ENXIO) => Ok(None),
+        found => Ok(Some(found?)),
+    }
+}
+
+/// The bytes of a file system.
+#[derive(Clone, Copy)]
+pub struct Disk {
+    pub size: u64,
+    pub free: u64,
+}
+
+impl Disk {
+    pub fn of(file: impl AsFd) -> io::Result<Disk> {
+        let disk = nix::sys::statvfs::fstatvfs(file)?;
+        let [size, free] =
+            [disk.blocks(), disk.blocks_available()].map(|blocks| blocks.saturating_mul(disk.fragment_size()));
+        Ok(Disk { size, free })
+    }
+}

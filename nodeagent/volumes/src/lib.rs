@@ -1,0 +1,20 @@
+//! The data of local volumes: how it is walked, backed up and restored. Internal: nothing here is promised to other programs.
+//!
+//! The work runs in a copier (see [`keelson_copier`]), a process that exists for one job. The library `rustic_core` reads and writes
+//! restic's format. Files are read and created here, since the library goes by paths, which a pod can redirect, and only warns when
+//! a file fails.
+
+#![doc(hidden)]
+
+pub mod agent;
+mod backup;
+pub mod copier;
+pub mod freezer;
+mod kernel;
+mod link;
+mod modes;
+mod repository;
+mod restore;
+#[cfg(test)]
+mod tests;
+pub mod untrusted;

@@ -1,0 +1,118 @@
+//! Reads a snapshot. Another node may have written it, so its names and its content are checked.
+
+use std::collections::HashSet;
+use std::ffi::OsStr;
+use std::io;
+use std::path::{Component, Path};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use keelson_copier::{Key, TOP};
+use rustic_core::repofile::{BlobType, Node, NodeType, SnapshotFile, Tree};
+use rustic_core::{DataId, Id, IndexedFullStatus, Repository, TreeId};
+
+use super::backend::{Backend, failure};
+use crate::link::Link;
+
+pub struct Snapshot {
+    pub id: String,
+    link: Arc<Link>,
+    repository: Repository<IndexedFullStatus>,
+    tree: TreeId,
+}
+
+/// Fails unless `name` can only mean an entry of the directory that it is joined to.
+pub fn plain_name(name: &OsStr) -> io::Result<&OsStr> {
+    let is_plain = Path::new(name).file_name() == Some(name);
+    if is_plain { Ok(name) } else { Err(io::Error::other(format!("{name:?} is not the name of a file"))) }
+}
+
+/// A name that occurs twice could be a symlink first, and then be written through.
+fn check_names(entries: &[Node]) -> io::Result<()> {
+    entries.iter().try_for_each(|entry| plain_name(&entry.name()).map(drop))?;
+    match entries.is_sorted_by(|one, next| one.name() < next.name()) {
+        true => Ok(()),
+        false => Err(io::Error::other("the names in a directory of the snapshot are not unique and in order")),
+    }
+}
+
+impl Snapshot {
+    pub fn open(link: &Arc<Link>, key: &Key, id: &str) -> io::Result<Snapshot> {
+        let repository = Backend::new(link, 0).open(key)?;
+        let tree =
+            repository.get_file::<SnapshotFile>(&id.parse::<Id>().map_err(failure)?.into()).map_err(failure)?.tree;
+        Ok(Snapshot {
+            id: id.to_owned(),
+            link: link.clone(),
+            repository: repository.to_indexed().map_err(failure)?,
+            tree,
+        })
+    }
+
+    /// Returns what `path` names in the volume. Symlinks are not followed.
+    pub fn find(&self, path: &str) -> io::Result<Node> {
+        let below = Path::new(path).components().filter(|step| !matches!(step, Component::RootDir | Component::CurDir));
+        let mut node = Node { node_type: NodeType::Dir, subtree: Some(self.tree), ..Node::default() };
+        for name in [OsStr::new(TOP)].into_iter().chain(below.map(Component::as_os_str)) {
+            let found = self.entries(&node)?.into_iter().find(|entry| entry.name() == name);
+            node = found.ok_or_else(|| io::Error::other(format!("the volume has no {path}")))?;
+        }
+        Ok(node)
+    }
+
+    /// Returns nothing for what is no directory.
+    pub fn entries(&self, directory: &Node) -> io::Result<Vec<Node>> {
+        let Some(tree) = directory.subtree else { return Ok(Vec::new()) };
+        let entries = serde_json::from_slice::<Tree>(&self.blob(*tree)?)?.nodes;
+        self.link.advance(0)?;
+        check_names(&entries).map(|()| entries)
+    }
+
+    pub fn data(&self, id: DataId) -> io::Result<Bytes> {
+        let content = self.blob(*id)?;
+        self.link.advance(content.len()).map(|()| content)
+    }
+
+    fn blob(&self, id: Id) -> io::Result<Bytes> {
+        // The library may store a file and a directory listing with the same bytes only once, as either type.
+        let found = match self.repository.get_index_entry(&DataId::from(id)) {
+            Ok(entry) => Ok((BlobType::Data, entry.pack)),
+            Err(_) => self.repository.get_index_entry(&TreeId::from(id)).map(|entry| (BlobType::Tree, entry.pack)),
+        };
+        let (kind, pack) = found.map_err(|_| io::Error::other(format!("the repository has lost the blob {id}")))?;
+        let content = self.repository.get_blob_cached(&id.into(), kind).ok();
+        let content = content.filter(|content| id.blob_matches_reader(content.len() as u64, &mut &content[..]));
+        let advice = "delete it, and the next backup replaces what the volume still has";
+        let damaged = || format!("data/{0:.2}/{0} in its repository is damaged; {advice}", pack.to_hex().as_str());
+        content.ok_or_else(|| io::Error::other(damaged()))
+    }
+
+    pub fn verify(&self) -> io::Result<()> {
+        let (mut waiting, mut trees, mut data) = (vec![self.find("")?], HashSet::new(), HashSet::new());
+        while let Some(node) = waiting.pop() {
+            for id in node.content.iter().flatten().filter(|id| data.insert(**id)) {
+                self.data(*id)?;
+            }
+            if trees.insert(node.subtree) {
+                waiting.extend(self.entries(&node)?.into_iter().rev());
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_name_leads_out_of_its_directory() {
+        let check = |names: &[&str]| {
+            check_names(&Vec::from_iter(names.iter().map(|name| Node { name: (*name).into(), ..Node::default() })))
+        };
+        assert!(check(&["...", "a", "b c"]).is_ok());
+        for names in [&[""][..], &["."], &[".."], &["a/b"], &["/a"], &["a/"], &["a/."], &[r"a\x2fb"], &["a", r"\x61"]] {
+            assert!(check(names).is_err(), "{names:?}");
+        }
+    }
+}

@@ -1,0 +1,263 @@
+//! Whole jobs on real files, with the test in the place of `keelson` and of the agent. Real restic reads what they write.
+
+use std::fs;
+use std::os::fd::AsRawFd as _;
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use jiff::{SignedDuration, Timestamp};
+use keelson_copier::{Consistency, Copied, File, Job, Key, Kind, Message, Request, Source, frame};
+use serde_json::{Value, json};
+
+use crate::untrusted::{Handle, Mounts, walk};
+use crate::{agent, copier};
+
+/// All that a restore promises to keep, but for holes.
+const FACTS: &str = "find . ! -type d -printf '%p %y %m %U:%G %n %T@ %s %l\\n' -o -printf '%p %m %U:%G %T@\\n' | sort; \
+    find . -print0 | sort -z | xargs -0 getfattr -hdm-; find . -type f -exec cksum {} + | sort";
+
+/// A folder with the volume `v`, and its repository `r`.
+struct Folder(tempfile::TempDir);
+
+fn key() -> Key {
+    Key("5a".repeat(64))
+}
+
+impl Folder {
+    fn with(script: &str) -> Folder {
+        let folder = Folder(tempfile::tempdir().unwrap());
+        folder.shell(&format!("mkdir -p v r/data r/index r/keys r/snapshots; cd v; {script}"));
+        folder
+    }
+
+    fn path(&self, below: &str) -> PathBuf {
+        self.0.path().join(below)
+    }
+
+    fn shell(&self, script: &str) -> String {
+        let variables =
+            [("RESTIC_PASSWORD", "word"), ("RESTIC_REPOSITORY", "r"), ("RESTIC_CACHE_DIR", "cache"), ("LC_ALL", "C")];
+        let output = Command::new("bash").args(["-ec", script]).envs(variables).current_dir(&self.0).output().unwrap();
+        assert!(output.status.success(), "{script}: {output:?}");
+        String::from_utf8_lossy(&output.stdout).into_owned()
+    }
+
+    fn facts(&self, directory: &str) -> String {
+        self.shell(&format!("cd {directory}; {FACTS}"))
+    }
+
+    fn stored(&self, kind: Kind) -> PathBuf {
+        self.path("r").join(["snapshots", "index", "data", "keys", "config"][kind as usize])
+    }
+
+    fn file(&self, File { kind, id }: &File) -> PathBuf {
+        match kind {
+            Kind::Config => self.stored(*kind),
+            Kind::Pack => self.stored(*kind).join(&id[..2]).join(id),
+            _ => self.stored(*kind).join(id),
+        }
+    }
+
+    fn respond(&self, socket: &UnixStream, request: Request, payload: Vec<u8>) {
+        let (mut files, mut content) = (Vec::new(), Vec::new());
+        match request {
+            Request::List(kind) => {
+                let note = |file: &Handle, path: &Path| {
+                    let id = path.file_name().map_or("0".repeat(64), |name| name.display().to_string());
+                    files.extend(file.metadata().is_file().then(|| (id, file.metadata().len())));
+                    Ok(())
+                };
+                let _ = Handle::open(&self.stored(kind)).and_then(|top| walk(&top, Mounts::Skip, note));
+            }
+            Request::Read(file, range) => {
+                let (whole, range) = (fs::read(self.file(&file)).unwrap(), range.unwrap_or(0..u64::MAX));
+                content = whole[range.start as usize..whole.len().min(range.end as usize)].to_vec();
+            }
+            Request::Write(file) => {
+                fs::create_dir_all(self.file(&file).parent().unwrap()).unwrap();
+                fs::write(self.file(&file), payload).unwrap();
+            }
+            Request::Remove(file) => fs::remove_file(self.file(&file)).unwrap(),
+        }
+        frame::write(socket, &files, &[&content]).unwrap();
+    }
+
+    /// The connection breaks at the first request for which `goes_on` returns false.
+    fn run(&self, job: Job, mut goes_on: impl FnMut(&Request) -> bool) -> Result<Value, String> {
+        std::thread::scope(|scope| {
+            let [(own, other), (agent, to_agent)] = [(); 2].map(|()| UnixStream::pair().unwrap());
+            let copier = std::thread::Builder::new().stack_size(8 << 20);
+            copier.spawn_scoped(scope, move || copier::serve(self.0.path(), other, &to_agent)).unwrap();
+            scope.spawn(move || {
+                while let Ok((request, _)) = frame::read(&agent) {
+                    let reply = match request {
+                        agent::Request::Begin(_) => json!(false),
+                        agent::Request::Pause(_) => json!([]),
+                        _ => Value::Null,
+                    };
+                    frame::write(&agent, &json!({"Ok": reply}), &[]).unwrap();
+                }
+            });
+            frame::write(&own, &job, &[]).unwrap();
+            loop {
+                match frame::read(&own).unwrap() {
+                    (Message::Request { request, .. }, payload) if goes_on(&request) => {
+                        self.respond(&own, request, payload)
+                    }
+                    (Message::Request { .. }, _) => return Err("broken".to_owned()),
+                    (Message::Progress(_), _) => {}
+                    (Message::Done(outcome), _) => return outcome,
+                }
+            }
+        })
+    }
+
+    /// `meanwhile` runs at the end of the first pass, when its index is written.
+    fn back_up_with(&self, tag: &str, max_pause: Duration, meanwhile: impl FnOnce()) -> Copied {
+        let settled = Timestamp::now() + SignedDuration::from_millis(60);
+        self.run(Job::Prepare { key: key(), password: "word".into() }, |_| true).unwrap();
+        while Timestamp::now() < settled {
+            std::thread::yield_now();
+        }
+        let (volumes, mut meanwhile) =
+            (vec![Source { name: "v".into(), key: key(), tag: tag.into() }], Some(meanwhile));
+        let copies = self.run(Job::BackUp { volumes, max_pause }, |request| {
+            let is_time = matches!(request, Request::Write(file) if file.kind == Kind::Index);
+            meanwhile.take_if(|_| is_time).into_iter().for_each(|change| change());
+            true
+        });
+        serde_json::from_value(copies.unwrap()[0].take()).unwrap()
+    }
+
+    fn back_up_during(&self, change: impl FnOnce()) -> Copied {
+        self.back_up_with("1", Duration::from_secs(600), change)
+    }
+
+    fn back_up(&self) -> Copied {
+        self.back_up_during(|| {})
+    }
+
+    fn assert_restores(&self, copied: &Copied) {
+        self.shell("rm -rf new");
+        assert_eq!(self.run(restore(copied), |_| true), Ok(json!(true)));
+        assert_eq!(self.facts("new"), self.facts("v"));
+    }
+
+    fn verify(&self, copied: &Copied) -> Result<Value, String> {
+        self.run(Job::Verify { key: key(), snapshot: copied.snapshot.clone() }, |_| true)
+    }
+}
+
+fn restore(copied: &Copied) -> Job {
+    Job::Restore { key: key(), snapshot: copied.snapshot.clone(), path: String::new(), name: "new".into() }
+}
+
+#[test]
+fn every_kind_of_file_comes_back_and_restic_agrees() {
+    let folder = Folder::with(
+        r#"mkdir -p d/empty; head -c 3M /dev/urandom >d/large; echo a >f; touch none $'odd "\\\n\xff'; ln f d/hard
+        ln -s /etc/passwd link; mkfifo pipe; mknod null c 1 3; truncate -s 20M holes; echo end >>holes; truncate -s 30M holes
+        chown -h 999:998 . f link; chmod 4750 f; chmod 3770 .; setfattr -n user.a -v 0x00ff f d; touch -d '1969-07-20 20:17:40.5' none"#,
+    );
+    let copied = folder.back_up();
+    assert_eq!((copied.consistency, copied.files, &copied.flaws), (Consistency::Unchanged, 9, &Vec::new()));
+    folder.assert_restores(&copied);
+    assert_eq!(folder.shell("echo $(($(stat -c %b new/holes) < 100)) $(stat -c %t,%T new/null)"), "1 1,3\n");
+    assert_eq!(folder.run(restore(&copied), |_| true), Ok(json!(false)));
+    assert_eq!(folder.back_up().added_bytes, 0);
+    folder.shell("restic check --read-data; restic restore latest --target by-restic");
+    assert_eq!(folder.facts("by-restic/volume"), folder.facts("v"));
+}
+
+#[test]
+fn what_changes_during_the_copy_is_taken_at_the_pause() {
+    let folder = Folder::with("mkdir a b; echo 1 >a/f; echo 2 >b/f; echo x >gone; echo x >same; echo old >kept-time");
+    let change = "cd v; mv a c; mv b a; rm gone; echo new >kept-time; touch -r same kept-time; echo x >tail; truncate -s 9M tail";
+    let copied = folder.back_up_during(|| drop(folder.shell(change)));
+    assert!(matches!(copied.consistency, Consistency::Paused { .. }), "{copied:?}");
+    folder.assert_restores(&copied);
+    assert_eq!(folder.shell("ls r/snapshots").trim(), copied.snapshot);
+}
+
+#[test]
+fn a_write_through_a_mapping_is_noticed() {
+    let folder = Folder::with("head -c 4096 /dev/zero >mapped");
+    // A tmpfs never writes a page out, and so never learns of the next store.
+    if folder.shell("stat -fc %T .") == "tmpfs\n" {
+        return;
+    }
+    let file = fs::File::options().read(true).write(true).open(folder.path("v/mapped")).unwrap();
+    // SAFETY: the mapping has one page of a file that nobody shortens, and it is never unmapped.
+    let page =
+        unsafe { libc::mmap(std::ptr::null_mut(), 4096, libc::PROT_WRITE, libc::MAP_SHARED, file.as_raw_fd(), 0) };
+    let store = |byte| unsafe { page.cast::<u8>().write_volatile(byte) };
+    store(1);
+    folder.assert_restores(&folder.back_up_during(|| store(2)));
+    store(3);
+    folder.assert_restores(&folder.back_up());
+}
+
+#[test]
+fn a_copy_that_misses_its_instant_says_so() {
+    let folder = Folder::with("echo 1 >f");
+    for (nanoseconds, flaws) in [(1, 1), (0, 0)] {
+        let copied = folder.back_up_with("1", Duration::from_nanos(nanoseconds), || drop(folder.shell("echo 1 >>v/f")));
+        assert_eq!((copied.consistency, copied.flaws.len()), (Consistency::Live, flaws));
+    }
+}
+
+#[test]
+fn what_cannot_be_read_is_named_and_the_rest_is_kept() {
+    let folder = Folder::with("mkdir -p $(printf 'd/%.0s' {0..512}); truncate -s 2T huge; echo kept >last");
+    let copied = folder.back_up();
+    let said = copied.flaws.join("\n");
+    assert!(said.contains("nested more than 512 deep") && said.contains("cannot read huge: the holes"), "{said}");
+    assert_eq!(folder.run(restore(&copied), |_| true), Ok(json!(true)));
+    assert_eq!(folder.shell("ls new; cat new/last"), "d\nlast\nkept\n");
+}
+
+#[test]
+fn an_interrupted_restore_shows_nothing_and_goes_on() {
+    let folder = Folder::with("for name in a b c d; do head -c 3M /dev/urandom >$name; done; ln a z");
+    let copied = folder.back_up();
+    let unfinished = folder.path(".restoring/new/volume");
+    assert!(folder.run(restore(&copied), |_| !unfinished.join("c").exists()).is_err());
+    assert!(!folder.path("new").exists());
+    // A power cut may leave anything in what was written after the checkpoint.
+    let before = folder.shell("cd .restoring/new/volume; echo junk >>c; ln -s a d; stat -c %z b");
+    folder.assert_restores(&copied);
+    assert_eq!(folder.shell("ls -A .restoring; stat -c %z new/b"), before);
+}
+
+#[test]
+fn damage_is_found_and_the_next_backup_replaces_a_deleted_pack() {
+    let folder = Folder::with("mkdir old; head -c 1M /dev/urandom >old/f");
+    folder.back_up();
+    // The first pack has the listing of the directory that does not change, and the second one its file.
+    for pack in folder.shell("ls -Sr r/data/*/*").lines() {
+        folder.shell("echo more >>v/other");
+        let copied = folder.back_up();
+        folder.shell(&format!("echo damage | dd of={pack} bs=1 seek=20 conv=notrunc"));
+        assert!(
+            folder.verify(&copied).unwrap_err().starts_with(&format!("{} in its repository is damaged", &pack[2..]))
+        );
+        fs::remove_file(folder.path(pack)).unwrap();
+        folder.assert_restores(&folder.back_up());
+    }
+}
+
+#[test]
+fn pruning_frees_what_only_expired_snapshots_have() {
+    let folder = Folder::with("head -c 8M /dev/urandom >old; echo both >shared");
+    folder.back_up();
+    folder.shell("rm v/old");
+    let kept = folder.back_up_with("2", Duration::ZERO, || {});
+    assert_eq!(
+        folder.run(Job::Prune { key: key(), kept_tags: ["2".into()].into(), may_repack: true }, |_| true),
+        Ok(json!(1))
+    );
+    assert_eq!(folder.shell("restic check -q; find r -size +100k"), "");
+    folder.assert_restores(&kept);
+}

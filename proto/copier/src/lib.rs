@@ -1,0 +1,121 @@
+//! What `keelson` and a *copier* say to each other. Internal: nothing here is promised to other programs.
+//!
+//! A copier is the `nodeagent` binary, started for one [`Job`] on restic repositories. It has no access to the backups' directory or
+//! bucket: it sends a [`Request`] for each file, and `keelson` decides. So a node never holds S3 credentials or the passphrase, and
+//! reaches only the repositories of the volumes that it is asked about. A directory on a server works for all nodes in the same way.
+//!
+//! `keelson` sends the job. The copier then sends [`Message`]s, and waits for a [`Response`] to each request.
+
+#![doc(hidden)]
+#![forbid(unsafe_code)]
+
+pub mod frame;
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::time::Duration;
+
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+
+/// The first argument of `nodeagent` that makes it a copier. The second is the folder that has the volumes.
+pub const ARGUMENT: &str = "copy-volumes";
+/// The one directory at the top of a snapshot. It carries the owner and the mode of the volume itself.
+pub const TOP: &str = "volume";
+/// The directory in the folder that has what is not wholly restored yet.
+pub const UNFINISHED: &str = ".restoring";
+
+/// The 64 bytes of a repository's master key, in hex.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Key(pub String);
+
+#[derive(Serialize, Deserialize)]
+pub enum Job {
+    /// Creates the repository, or makes its index agree with its packs. Returns nothing.
+    Prepare { key: Key, password: String },
+    /// Copies volumes as of one instant, each into the repository of its position. Returns a [`Copied`] for each.
+    BackUp { volumes: Vec<Source>, max_pause: Duration },
+    /// Returns whether the folder has this volume.
+    Has { name: String },
+    /// Makes `path` of a snapshot appear whole as `name` in the folder. Returns false if that name exists already.
+    Restore { key: Key, snapshot: String, path: String, name: String },
+    /// Reads all that a restore would read. Returns nothing.
+    Verify { key: Key, snapshot: String },
+    /// Deletes the snapshots that have none of these tags, and their data. Returns how many remain.
+    Prune { key: Key, kept_tags: BTreeSet<String>, may_repack: bool },
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct Source {
+    pub name: String,
+    pub key: Key,
+    pub tag: String,
+}
+
+/// One volume's snapshot. Backups store this.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Copied {
+    pub snapshot: String,
+    pub time: Timestamp,
+    pub consistency: Consistency,
+    pub files: u64,
+    pub bytes: u64,
+    /// By how much the repository has grown.
+    pub added_bytes: u64,
+    /// What makes the backup partial, such as files that could not be read.
+    pub flaws: Vec<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Consistency {
+    /// It is of one instant, because nothing changed during the copy.
+    Unchanged,
+    /// It is of one instant, for which the pods were paused.
+    Paused { milliseconds: u64 },
+    /// It changed during the copy, between the pod's hooks.
+    Hooks,
+    /// It changed during the copy.
+    Live,
+}
+
+#[derive(Serialize, Deserialize)]
+pub enum Message {
+    Request {
+        repository: usize,
+        request: Request,
+    },
+    /// The bytes of the volumes that were read or written so far. It is sent only while the work advances.
+    Progress(u64),
+    Done(Result<serde_json::Value, String>),
+}
+
+/// The content of a file is the payload of its frame.
+#[derive(Serialize, Deserialize)]
+pub enum Request {
+    List(Kind),
+    /// The range may reach beyond the end of the file.
+    Read(File, Option<Range<u64>>),
+    Write(File),
+    Remove(File),
+}
+
+/// For [`Request::List`], the IDs and sizes of the files. A request that fails gets no response, and ends the job.
+pub type Response = Vec<(String, u64)>;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Kind {
+    Snapshot,
+    Index,
+    Pack,
+    Key,
+    Config,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct File {
+    pub kind: Kind,
+    /// The SHA-256 of its content in hex. That of the config means nothing.
+    pub id: String,
+}

@@ -1,0 +1,10 @@
+//! The annotations by which backups of volumes are steered and shown. Internal.
+
+/// On a claim or a namespace, as an annotation or a label: with `false`, the data is in no backup.
+pub const BACKUP: &str = "keelson.dev/backup";
+/// On a claim: for how long a backup may pause its pods.
+pub const MAX_PAUSE: &str = "keelson.dev/backup-max-pause";
+/// On a volume: when its last whole copy was taken.
+pub const LAST_BACKUP: &str = "keelson.dev/last-backup";
+/// On a volume or a namespace whose restore has not finished: what it is restored from.
+pub const RESTORING: &str = "keelson.dev/restoring";

@@ -1,0 +1,107 @@
+//! A pod that a backup interrupts goes on, whatever hangs or dies meanwhile.
+
+use serde_json::json;
+
+use super::super::super::operations::call;
+use super::super::{DEFAULT, Site, get, in_pod, prepare, start, warnings};
+use super::{agent, assert_fails, assert_says, command, counting_pod, directory, find_copier, keelson, start_counting};
+use crate::harness::{Background, Machine, Result, eventually};
+
+pub fn always_end() -> Result<()> {
+    let site = Site::new()?;
+    let server = site.fleet.machine("server")?;
+    start(&server, "up")?;
+    prepare(&server)?;
+    // A large file that changes makes the pause long enough to be caught.
+    let mut pod = counting_pod(&site.push("1")?, "httpd -h /settings; head -c 100000000 /dev/zero >/data/count");
+    pod["spec"]["containers"][0]["readinessProbe"] =
+        json!({ "httpGet": { "path": "/word", "port": 80 }, "periodSeconds": 1, "timeoutSeconds": 8 });
+    start_counting(&server, &pod, "node-1")?;
+    let uid = get(&server, "pods/db")?["metadata"]["uid"].take();
+    let states = server.shell(&format!(
+        "find /sys/fs/cgroup -path '*/pod'{uid}/freezer.state -o -path '*/pod'{uid}/cgroup.events || true"
+    ))?;
+    let is_frozen = format!("grep -qxE 'FROZEN|frozen 1' {}", states.replace('\n', " "));
+    let resumes = || eventually("the pod is resumed", || server.shell(&format!("if {is_frozen}; then exit 1; fi")));
+
+    // The agent ends the pause of a copier that hangs.
+    let (backup, copier) = caught_in_pause(&site, &server, &is_frozen, "11s")?;
+    resumes()?;
+    server.shell(&format!("kill -CONT {copier}"))?;
+    backup.until("aved")?;
+    let failed = Vec::from_iter(
+        warnings(&server)?.into_iter().filter(|it| it.starts_with("Unhealthy") && !it.contains("refused")),
+    );
+    assert_eq!(failed, [""; 0]);
+
+    // The copier ends it without the agent.
+    let (backup, copier) = caught_in_pause(&site, &server, &is_frozen, "1h")?;
+    server.suspend("nodeagent")?;
+    server.shell(&format!("kill -CONT {copier}"))?;
+    resumes()?;
+    server.resume()?;
+    backup.until("aved")?;
+
+    // The command dies, and then the agent together with the copier.
+    drop(caught_in_pause(&site, &server, &is_frozen, "1h")?);
+    resumes()?;
+    let (_backup, copier) = caught_in_pause(&site, &server, &is_frozen, "1h")?;
+    server.shell(&format!("kill -KILL {} {copier}", agent(&server)?))?;
+    resumes()?;
+    eventually("the agent is back", || in_pod(&server, "db", ": >/data/count"))?;
+    assert_eq!(get(&server, "pods/db")?["status"]["containerStatuses"][0]["restartCount"], 0);
+    hooks_run(&site, &server)
+}
+
+fn begin_backup(site: &Site, server: &Machine, flags: &str) -> Result<Background> {
+    let line = format!("exec {}", command(site, server, &format!("backup $SAFE/$$ --volumes {flags}"))?);
+    server.within(|| Background::start("sh", &["-c", &line]))
+}
+
+/// Returns a backup and its copier, which is stopped while the pod is frozen.
+fn caught_in_pause(site: &Site, server: &Machine, is_frozen: &str, max_pause: &str) -> Result<(Background, String)> {
+    eventually("a copier is caught in its pause", || {
+        let find = find_copier(server)?;
+        server.shell(&format!("if {find}; then exit 1; fi"))?;
+        let backup = begin_backup(site, server, &format!("--max-pause={max_pause}"))?;
+        let runs = format!("test -e /proc/{}/exe", backup.pid());
+        let copier = server.shell(&format!(
+            "until copier=$({find}); do {runs}; done; until {is_frozen}; do {runs}; done; kill -STOP $copier; {is_frozen}; echo $copier"
+        ))?;
+        Ok((backup, copier.trim().to_owned()))
+    })
+}
+
+fn hooks_run(site: &Site, server: &Machine) -> Result<()> {
+    let annotations = json!({
+        "pre.hook.backup.velero.io/command": r#"["sh", "-c", "echo dump >/data/dump; . /data/then"]"#,
+        "pre.hook.backup.velero.io/timeout": "10m",
+        "post.hook.backup.keelson.dev/command": r#"["rm", "-f", "/data/dump"]"#,
+    });
+    let data = directory(server, "db")?;
+    let dump = |test: &str| server.shell(&format!("test {test} {data}/dump"));
+    in_pod(server, "db", "touch /data/then")?;
+    call(server, "PATCH", &format!("{DEFAULT}/pods/db"), Some(json!({ "metadata": { "annotations": annotations } })))?;
+    eventually("the agent knows the hooks", || {
+        let pods = server.kubectl("get --raw /api/v1/nodes/node-1/proxy/pods")?;
+        if pods.contains("pre.hook") { Ok(()) } else { Err(pods.into()) }
+    })?;
+    let said = keelson(site, server, "backup $SAFE/hooked --volumes")?;
+    assert!(!said.contains("with a pause"), "{said}");
+    dump("! -e")?;
+    assert_says(
+        &keelson(site, server, "restore $SAFE/hooked --claim=default/db --to=$SAFE/files --path=dump")?,
+        "Restored",
+    );
+
+    in_pod(server, "db", "echo exit 3 >/data/then")?;
+    assert_fails(keelson(site, server, "backup $SAFE/failed --volumes"), "the pre hook of pod db failed: exit code 3");
+    dump("! -e")?;
+    assert_fails(keelson(site, server, "restore $SAFE/failed --claim=default/db --as=x"), "--allow-partial");
+
+    in_pod(server, "db", "echo sleep 600 >/data/then")?;
+    let _backup = begin_backup(site, server, "")?;
+    eventually("the pre hook runs", || dump("-e"))?;
+    server.shell(&format!("kill -KILL {}", agent(server)?))?;
+    eventually("the next agent runs the post hook", || dump("! -e")).map(drop)
+}

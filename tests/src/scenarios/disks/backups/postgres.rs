@@ -1,0 +1,177 @@
+//! PostgreSQL under pgbench goes through backups and a restore, each with seeded faults, and loses no acknowledged row.
+
+use std::collections::HashSet;
+use std::time::{Duration, Instant};
+
+use rand::rngs::StdRng;
+use rand::{Rng as _, SeedableRng as _};
+use serde_json::json;
+
+use super::super::{Site, claim, create, mount, new_disk, prepare, seeds, start};
+use super::{agent, command, find_copier, in_safe, keelson};
+use crate::harness::{Background, Disk, FileSystem, Machine, Result, eventually, postgres};
+
+/// Each transaction of pgbench adds the same amount to all four.
+const SUMS: &str = "select count(distinct sum) from (select sum(abalance) from pgbench_accounts union all \
+    select sum(tbalance) from pgbench_tellers union all select sum(bbalance) from pgbench_branches union all \
+    select sum(delta) from pgbench_history) sums";
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Fault {
+    KillCommand,
+    KillCopier,
+    KillAgent,
+    PowerCut,
+    FullTarget,
+}
+
+const FAULTS: [Fault; 5] =
+    [Fault::KillCommand, Fault::KillCopier, Fault::KillAgent, Fault::PowerCut, Fault::FullTarget];
+
+pub fn seeded() -> Result<()> {
+    let site = Site::new()?;
+    let image = site.fleet.on_the_wire(|| site.registry.push(&postgres()?, "postgres", "1"))?;
+    seeds()?.try_for_each(|seed| one(&site, &image, seed).map_err(|error| format!("seed {seed}: {error}").into()))
+}
+
+struct Server<'a> {
+    site: &'a Site,
+    machine: Machine,
+    disk: Disk,
+    /// The disk of the backups, which moves to the next machine.
+    target: &'a Disk,
+}
+
+fn one(site: &Site, image: &str, seed: u64) -> Result<()> {
+    let mut random = StdRng::seed_from_u64(seed);
+    let file_system = [FileSystem::Ext4, FileSystem::Xfs][seed as usize % 2];
+    std::fs::create_dir_all(in_safe(site, "$SAFE"))?;
+    let target = Disk::format(FileSystem::Ext4, 256 << 20, in_safe(site, "$SAFE").as_ref())?;
+    let mut server = Server::new(site, file_system, &target)?;
+    server.begin(image)?;
+
+    // The newest whole backup, and the rows that were acknowledged before it began.
+    let mut rows = server.rows_under_load()?;
+    let started = Instant::now();
+    let first = keelson(site, &server.machine, "backup $SAFE --every=24h --keep=2 --volumes --max-pause=1m")?;
+    let (mut newest, usual) = (server.newest_whole()?, started.elapsed());
+    let mut faults = vec![Some(FAULTS[seed as usize % 5]), Some(FAULTS[random.random_range(0..5)])];
+    faults.insert(random.random_range(1..3), None);
+    for fault in &faults {
+        let acknowledged = server.rows_under_load()?;
+        match fault {
+            Some(fault) => server.disturb("backup --now", *fault, usual.mul_f64(random.random_range(0.0..0.5)))?,
+            None => drop(keelson(site, &server.machine, "backup --now")?),
+        }
+        if newest != server.newest_whole()? {
+            (newest, rows) = (server.newest_whole()?, acknowledged);
+        }
+    }
+    server.cut()?;
+    drop(server);
+
+    let mut server = Server::new(site, file_system, &target)?;
+    let (restore, last_fault) = (format!("restore {newest}"), FAULTS[random.random_range(0..4)]);
+    server.disturb(&restore, last_fault, Duration::from_millis(random.random_range(0..1000)))?;
+    eventually("the restore is finished", || match keelson(site, &server.machine, &restore) {
+        Err(error) if !error.to_string().contains("there is a cluster below") => Err(error),
+        _ => Ok(()),
+    })?;
+    eventually("PostgreSQL has recovered", || server.sql("select 1"))?;
+    assert_eq!(rows.difference(&server.rows()?).count(), 0, "seed {seed}: acknowledged rows are missing");
+    assert_eq!(server.sql(SUMS)?, "1\n", "seed {seed}: the tables are not of one instant");
+    server.run("pg_amcheck --install-missing --heapallindexed --parent-check")?;
+    let password = server.machine.cluster.configuration().join("volume-backups.secret");
+    let check = format!(
+        "restic --no-cache --password-file {} --repo $SAFE/keelson-volumes/*/* check --read-data",
+        password.display()
+    );
+    server.machine.shell(&in_safe(site, &check))?;
+    let first = first.lines().find(|line| line.contains("instant")).unwrap_or_default();
+    println!("seed {seed} on {file_system:?}: {faults:?}, then {last_fault:?}; {} rows; {first}", rows.len());
+    Ok(())
+}
+
+impl<'a> Server<'a> {
+    fn new(site: &'a Site, file_system: FileSystem, target: &'a Disk) -> Result<Server<'a>> {
+        let machine = site.fleet.machine("server")?;
+        let disk = new_disk(&machine, file_system, true)?;
+        machine.within(|| target.mount())?;
+        Ok(Server { site, machine, disk, target })
+    }
+
+    fn begin(&self, image: &str) -> Result<()> {
+        start(&self.machine, "up")?;
+        prepare(&self.machine)?;
+        create(&self.machine, "persistentvolumeclaims", &claim("db"))?;
+        // Frequent checkpoints make the tables change too, and recycle the log.
+        let settings = ["-cshared_buffers=4MB", "-cmax_wal_size=32MB", "-cmin_wal_size=32MB"];
+        let mounts = json!([{ "name": "data", "mountPath": "/var/lib/postgresql/data" }]);
+        let pod = json!({ "metadata": { "name": "db" }, "spec": {
+            "imagePullSecrets": [{ "name": "pull" }],
+            "containers": [{ "name": "main", "image": image, "args": settings, "volumeMounts": mounts }],
+            "volumes": [{ "name": "data", "persistentVolumeClaim": { "claimName": "db" } }],
+        } });
+        create(&self.machine, "pods", &pod)?;
+        eventually("PostgreSQL runs", || self.run("pgbench --initialize --scale=2"))?;
+        self.sql("alter table pgbench_history add id uuid primary key default gen_random_uuid()").map(drop)
+    }
+
+    fn run(&self, line: &str) -> Result<String> {
+        self.machine.within(|| self.machine.cluster.kubectl()?.run_words(&["exec", "db", "--", "sh", "-c", line]))
+    }
+
+    fn sql(&self, statement: &str) -> Result<String> {
+        self.run(&format!("psql -Atc '{statement}'"))
+    }
+
+    fn rows(&self) -> Result<HashSet<String>> {
+        Ok(self.sql("select id from pgbench_history")?.lines().map(str::to_owned).collect())
+    }
+
+    /// Returns when pgbench is seen to commit, which also shows that the pod is not left paused.
+    fn rows_under_load(&self) -> Result<HashSet<String>> {
+        let before = eventually("PostgreSQL responds", || self.rows())?.len();
+        self.run("pidof pgbench || (setsid pgbench --no-vacuum --client=4 --rate=300 --time=3600 >/dev/null 2>&1 &)")?;
+        eventually("pgbench commits", || {
+            Ok(Some(self.rows()?).filter(|rows| rows.len() > before).ok_or("no new row")?)
+        })
+    }
+
+    fn newest_whole(&self) -> Result<String> {
+        Ok(self.machine.shell(&in_safe(self.site, "ls $SAFE/*.volumes.backup | tail -n 1"))?.trim().to_owned())
+    }
+
+    fn cut(&mut self) -> Result<()> {
+        self.machine.within(|| self.disk.cut().and(self.target.cut()))?;
+        self.machine.power_cut()
+    }
+
+    /// Runs a command, and brings the fault so long after the node has begun to copy.
+    fn disturb(&mut self, words: &str, fault: Fault, delay: Duration) -> Result<()> {
+        let shell = |line: &str| self.machine.shell(&in_safe(self.site, line));
+        if fault == Fault::FullTarget {
+            shell(&format!("cat /dev/zero >$SAFE/filler || truncate -s -{}K $SAFE/filler", delay.as_millis() % 1000))?;
+            assert!(keelson(self.site, &self.machine, words).is_err(), "a backup has fitted on a full disk");
+            return shell("rm $SAFE/filler; sync -f $SAFE").map(drop);
+        }
+        let line = format!("exec {}", command(self.site, &self.machine, words)?);
+        let running = self.machine.within(|| Background::start("sh", &["-c", &line]))?;
+        let has_ended = || shell(&format!("test ! -e /proc/{}/exe", running.pid()));
+        eventually("the node copies", || has_ended().or_else(|_| shell(&find_copier(&self.machine)?)))?;
+        std::thread::sleep(delay);
+        match fault {
+            Fault::KillCopier => shell(&format!("{} | xargs -r kill -KILL || true", find_copier(&self.machine)?))?,
+            Fault::KillAgent => shell(&format!("kill -KILL {}", agent(&self.machine)?))?,
+            Fault::PowerCut => {
+                self.cut()?;
+                self.site.fleet.boot(&mut self.machine)?;
+                mount(&self.machine, &self.disk, true)?;
+                self.machine.within(|| self.target.mount())?;
+                return start(&self.machine, "up").map(drop);
+            }
+            Fault::KillCommand | Fault::FullTarget => return Ok(()),
+        };
+        eventually("the command ends", has_ended).map(drop)
+    }
+}
