@@ -246,6 +246,9 @@ fn damage_is_found_and_the_next_backup_replaces_a_deleted_pack() {
         fs::remove_file(folder.path(pack)).unwrap();
         folder.assert_restores(&folder.back_up());
     }
+    let copied = folder.back_up();
+    folder.shell("rm r/index/*");
+    folder.assert_restores(&copied);
 }
 
 #[test]

@@ -38,15 +38,14 @@ fn check_names(entries: &[Node]) -> io::Result<()> {
 
 impl Snapshot {
     pub fn open(link: &Arc<Link>, key: &Key, id: &str) -> io::Result<Snapshot> {
-        let repository = Backend::new(link, 0).open(key)?;
+        let backend = Backend::new(link, 0);
+        let repository = backend.open(key)?;
         let tree =
             repository.get_file::<SnapshotFile>(&id.parse::<Id>().map_err(failure)?.into()).map_err(failure)?.tree;
-        Ok(Snapshot {
-            id: id.to_owned(),
-            link: link.clone(),
-            repository: repository.to_indexed().map_err(failure)?,
-            tree,
-        })
+        // The first way also finds the packs whose index is lost, but gives up at a damaged one that this snapshot may not need.
+        let repository =
+            repository.to_indexed_checked().or_else(|_| backend.open(key)?.to_indexed().map_err(failure))?;
+        Ok(Snapshot { id: id.to_owned(), link: link.clone(), repository, tree })
     }
 
     /// Returns what `path` names in the volume. Symlinks are not followed.

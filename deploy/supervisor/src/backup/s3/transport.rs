@@ -9,8 +9,8 @@ use object_store::ClientOptions;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpResponseBody, HttpService,
 };
-use reqwest::header::{ETAG, HeaderValue};
-use reqwest::{Body, Client, Method};
+use reqwest::header::{CONTENT_RANGE, ETAG, HeaderValue};
+use reqwest::{Body, Client, Method, StatusCode};
 
 use super::tls;
 
@@ -71,6 +71,10 @@ impl HttpService for Transport {
         let mut response = HttpResponse::new(Vec::new().into());
         (*response.status_mut(), *response.headers_mut()) = (received.status(), received.headers().clone());
         if is_download && received.status().is_success() {
+            // rclone sends a range with the status 200. The library checks that it is the range which was asked for.
+            if response.headers().contains_key(CONTENT_RANGE) {
+                *response.status_mut() = StatusCode::PARTIAL_CONTENT;
+            }
             let frames = received.bytes_stream().map_ok(http_body::Frame::data).map_err(classified);
             *response.body_mut() = HttpResponseBody::new(http_body_util::StreamBody::new(frames));
             return Ok(response);

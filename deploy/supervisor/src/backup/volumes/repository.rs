@@ -40,11 +40,14 @@ fn is_id(text: &str) -> bool {
     text.len() == 64 && text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
 }
 
+fn is_named_by_hash(file: &File, content: &[u8]) -> bool {
+    file.id == hex::encode(digest::digest(&digest::SHA256, content))
+}
+
 fn needed_rights(request: &Request, payload: &[u8]) -> Rights {
-    let is_named_by_hash = |file: &File| file.id == hex::encode(digest::digest(&digest::SHA256, payload));
     match request {
         Request::List(kind) | Request::Read(File { kind, .. }, _) if *kind != Kind::Key => Rights::Read,
-        Request::Write(file) if !matches!(file.kind, Kind::Key | Kind::Config) && is_named_by_hash(file) => {
+        Request::Write(file) if !matches!(file.kind, Kind::Key | Kind::Config) && is_named_by_hash(file, payload) => {
             Rights::Append
         }
         _ => Rights::All,
@@ -67,7 +70,15 @@ impl<'a> Repository<'a> {
                 files = self.list(kind).await?;
                 self.known_packs.extend(files.iter().filter(|_| kind == Kind::Pack).map(|(id, _)| id.clone()));
             }
-            Request::Read(file, range) => content = self.objects.read(&self.name(&file)?, range).await?,
+            Request::Read(file, range) => {
+                let name = self.name(&file)?;
+                content = self.objects.read(&name, range).await?;
+                if file.kind == Kind::Index && !is_named_by_hash(&file, &content) {
+                    return Err(
+                        Error::new(format!("{name} is damaged")).hint("delete it: the packs have all that it says")
+                    );
+                }
+            }
             Request::Write(file) => {
                 self.objects.write(&self.name(&file)?, payload).await?;
                 self.known_packs.extend((file.kind == Kind::Pack).then_some(file.id));
@@ -145,6 +156,12 @@ mod tests {
         assert_eq!(
             own.serve(Request::Read(file(Kind::Pack, "data"), Some(1..99)), Vec::new()).await.unwrap().1,
             b"ata"
+        );
+
+        let index = file(Kind::Index, "data");
+        objects.write(&own.name(&index).unwrap(), "date".into()).await.unwrap();
+        assert!(
+            own.serve(Request::Read(index, None), Vec::new()).await.unwrap_err().to_string().contains("is damaged")
         );
 
         own.require_known_packs().await.unwrap();

@@ -3,8 +3,10 @@
 use serde_json::{Value, json};
 
 use super::super::{Site, create, get, in_pod, prepare, start};
-use super::{assert_fails, assert_says, counting_pod, create_claim_on, directory, in_safe, keelson, start_counting};
-use crate::harness::{Machine, Result, eventually};
+use super::{
+    assert_fails, assert_says, command, counting_pod, create_claim_on, directory, in_safe, keelson, start_counting,
+};
+use crate::harness::{Background, Machine, Result, eventually};
 
 /// What the pod finds in its volumes when it starts.
 const FIRST: &str = "echo $(cat /data/count | wc -c) $(cat /log/count | wc -c) >/found";
@@ -33,7 +35,14 @@ pub fn on_fewer_machines() -> Result<()> {
             .ok_or("no use is shown")?)
     })?;
     assert!(shown["node"] == "worker" && shown["lastBackup"].is_string(), "{shown}");
-    drop((server, worker));
+    let line = format!("exec {}", command(&site, &server, "ui --no-browser --port=8123")?);
+    let page = server.within(|| Background::start("sh", &["-c", &line]))?;
+    let token = page.until("Ctrl-C")?.split(['#', '\n']).nth(1).unwrap_or_default().to_owned();
+    let url = "127.0.0.1:8123/table?resource=persistentvolumeclaims&namespace=default";
+    let table: Value =
+        serde_json::from_str(&server.shell(&format!("curl -sS --noproxy '*' --oauth2-bearer {token} '{url}'"))?)?;
+    assert_eq!([&table["columns"][0], &table["rows"][0]["cells"][0]], ["Node", "worker"]);
+    drop((page, server, worker));
 
     let spare = site.fleet.machine("spare")?;
     let restore = format!("restore {backup} --node-name=spare");
