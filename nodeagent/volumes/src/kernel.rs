@@ -14,10 +14,12 @@ pub fn yielding<T: Send>(work: impl FnOnce() -> T + Send) -> T {
     // The last level of the class "best effort" (ioprio_set(2)). The class "idle" would never finish beside a busy database.
     const LOW: libc::c_long = 2 << 13 | 7;
     let lowered = || {
-        // SAFETY: both calls take plain numbers. One that is refused leaves the priority as it is.
+        // SAFETY: the calls take plain numbers, and the address of one. One that is refused leaves the priority as it is.
         unsafe {
             libc::syscall(libc::SYS_ioprio_set, THIS_THREAD.0, THIS_THREAD.1, LOW);
             libc::nice(5);
+            // The library hands each file through several threads, which then no longer preempt each other or a pod.
+            libc::syscall(libc::SYS_sched_setscheduler, THIS_THREAD.1, libc::c_long::from(libc::SCHED_BATCH), &0_i32);
         }
         work()
     };

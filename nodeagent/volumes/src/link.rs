@@ -65,6 +65,10 @@ impl Link {
         self.check()
     }
 
+    pub fn moved_bytes(&self) -> u64 {
+        self.bytes.load(Relaxed)
+    }
+
     /// For a wait that has a timeout of its own, and so counts as progress.
     pub fn waiting<T>(&self, wait: impl FnOnce() -> T) -> T {
         self.is_waiting.store(true, Relaxed);
@@ -79,7 +83,7 @@ impl Link {
             scope.spawn(move || {
                 while finished.recv_timeout(PROGRESS_INTERVAL) == Err(mpsc::RecvTimeoutError::Timeout) {
                     let is_alive = self.has_advanced.swap(false, Relaxed) || self.is_waiting.load(Relaxed);
-                    if is_alive && let Err(error) = self.send(&Message::Progress(self.bytes.load(Relaxed)), &[]) {
+                    if is_alive && let Err(error) = self.send(&Message::Progress(self.moved_bytes()), &[]) {
                         self.fail(&error);
                     }
                 }

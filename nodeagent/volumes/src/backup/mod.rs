@@ -24,8 +24,9 @@ use crate::link::Link;
 use capture::Capture;
 use volume::Volume;
 
-/// During a longer pass so much may have changed that another one shortens the pause.
+/// During a longer pass so much may have changed that another one shortens the pause, unless it has mostly listed files.
 const SHORT_PASS: Duration = Duration::from_secs(20);
+const SMALL_PASS_BYTES: u64 = 256 << 20;
 const MAX_PASSES_AHEAD: usize = 3;
 
 pub fn back_up(
@@ -37,14 +38,14 @@ pub fn back_up(
 ) -> io::Result<Vec<Copied>> {
     let opened = sources.iter().enumerate().map(|(repository, source)| Volume::open(link, folder, repository, source));
     let mut volumes = opened.collect::<io::Result<Vec<_>>>()?;
-    let mut is_unchanged = copy_live(&mut volumes, if max_pause.is_zero() { 1 } else { MAX_PASSES_AHEAD })?;
+    let mut is_unchanged = copy_live(link, &mut volumes, if max_pause.is_zero() { 1 } else { MAX_PASSES_AHEAD })?;
     let (mut consistency, mut flaws, mut paused) = (Consistency::Live, Vec::new(), None);
 
     let begin = Request::Begin(sources.iter().map(|source| source.name.clone()).collect());
     let has_hooks =
         link.waiting(|| ask(agent, &begin)).inspect_err(|error| flaws.push(error.to_string())).unwrap_or(false);
     if has_hooks {
-        (is_unchanged, consistency) = (copy_live(&mut volumes, 1)?, Consistency::Hooks);
+        (is_unchanged, consistency) = (copy_live(link, &mut volumes, 1)?, Consistency::Hooks);
     } else if !is_unchanged && !max_pause.is_zero() {
         match pause(agent, folder, &volumes, max_pause) {
             Ok(taken) => paused = Some(taken),
@@ -70,14 +71,14 @@ pub fn back_up(
 }
 
 /// Returns true if nothing has changed during the last pass.
-fn copy_live(volumes: &mut [Volume<'_>], max_passes: usize) -> io::Result<bool> {
+fn copy_live(link: &Link, volumes: &mut [Volume<'_>], max_passes: usize) -> io::Result<bool> {
     for _ in 0..max_passes {
-        let started = Instant::now();
+        let (started, before) = (Instant::now(), link.moved_bytes());
         volumes.iter_mut().try_for_each(Volume::copy_live)?;
         if Volume::are_unchanged(volumes)? {
             return Ok(true);
         }
-        if started.elapsed() < SHORT_PASS {
+        if started.elapsed() < SHORT_PASS || link.moved_bytes() - before < SMALL_PASS_BYTES {
             break;
         }
     }
