@@ -10,7 +10,10 @@ use crate::framework::entry::Start;
 use crate::framework::{Context, Entry};
 use crate::network::{endpoints, endpointslice, endpointslicemirroring, servicelb};
 use crate::options::Options;
-use crate::volumes::{attachdetach, ephemeralvolume, localvolume, persistentvolume, storageprotection, volumemove};
+use crate::volumes::{
+    attachdetach, ephemeralvolume, localvolume, persistentvolume, storageprotection, volumemove, volumeoperation,
+    volumesnapshot,
+};
 use crate::workloads::{
     configrollout, cronjob, daemonset, deployment, disruption, horizontalpodautoscaler, job, replicaset,
     replicationcontroller, resourceclaim, statefulset, ttlafterfinished,
@@ -44,6 +47,8 @@ const ENTRIES: &[Entry] = &[
     persistentvolume::ENTRY,
     localvolume::ENTRY,
     volumemove::ENTRY,
+    volumeoperation::ENTRY,
+    volumesnapshot::ENTRY,
     attachdetach::ENTRY,
     ephemeralvolume::ENTRY,
     resourceclaim::ENTRY,

@@ -1,9 +1,10 @@
 //! PersistentVolume (core/v1).
 
 use keelson_objects::field::FieldError;
-use keelson_objects::storage::moves;
+use keelson_objects::storage::{moves, sized};
 use serde_json::{Value, json};
 
+use super::persistent_volume_claim::CONTROLLER_MANAGER;
 use super::pod::volumes::{self, SourceRule};
 use super::pod::{placement, warnings};
 use crate::fields::{Fields, FieldsMut, same};
@@ -113,8 +114,9 @@ impl Strategy for VolumeStrategy {
     fn validate_update(&self, context: &Context<'_>, volume: &Value, old: &Value) -> Vec<FieldError> {
         let mut errors = Errors::new();
         let (now, before, path) = (volume.sub("spec"), old.sub("spec"), Path::root("spec"));
-        let moved = as_moved(&context.user.name, volume, old);
-        let before = moved.as_ref().unwrap_or(before);
+        let user = &context.user.name;
+        let permitted = as_moved(user, volume, old).or_else(|| as_converted(user, volume, old));
+        let before = permitted.as_ref().unwrap_or(before);
         let mut sources = SHARED.iter().copied().chain(OWN.iter().map(|(field, _)| *field));
         // A Secret for expansion may be added.
         let mut csi = now.sub("csi").clone();
@@ -140,11 +142,23 @@ impl Strategy for VolumeStrategy {
 /// Returns the old spec with the new path and affinity, if the controllers point a local volume to where its node has sent the data.
 fn as_moved(user: &str, volume: &Value, old: &Value) -> Option<Value> {
     let has_arrived = moves::is_directory_on(volume, moves::State::of_value(old).left_for()?);
-    (has_arrived && user == "system:kube-controller-manager").then(|| {
+    (has_arrived && user == CONTROLLER_MANAGER).then(|| {
         let mut spec = old.sub("spec").clone();
         for field in ["local", "nodeAffinity"] {
             spec.put(field, volume.at(&["spec", field]).clone());
         }
+        spec
+    })
+}
+
+/// Returns the old spec with the new path and `fsType`, if the controllers point a directory to the image that its node has made of it.
+fn as_converted(user: &str, volume: &Value, old: &Value) -> Option<Value> {
+    let state = sized::State::of_value(old);
+    let is_copied =
+        state.outcome()?.failure.is_none() && matches!(state.operation?.action, sized::Action::Convert { .. });
+    (is_copied && user == CONTROLLER_MANAGER && sized::is_image(volume) && !sized::is_image(old)).then(|| {
+        let mut spec = old.sub("spec").clone();
+        spec.put("local", volume.at(&["spec", "local"]).clone());
         spec
     })
 }
@@ -243,6 +257,24 @@ mod tests {
         assert!(as_moved("kubernetes-admin", &on("b", ""), &left).is_none());
         assert!(as_moved(controllers, &on("c", ""), &left).is_none());
         assert!(as_moved(controllers, &on("b", ""), &on("a", "")).is_none());
+    }
+
+    #[test]
+    fn only_the_controllers_convert_a_volume_and_only_when_its_image_is_complete() {
+        for (user, outcome, is_allowed) in [
+            (CONTROLLER_MANAGER, json!({"id": "1"}), true),
+            ("kubernetes-admin", json!({"id": "1"}), false),
+            (CONTROLLER_MANAGER, json!({"id": "0"}), false),
+            (CONTROLLER_MANAGER, json!({"id": "1", "failure": "no room"}), false),
+        ] {
+            let old = json!({"spec": {}, "metadata": {"annotations": {
+                "pv.kubernetes.io/provisioned-by": "keelson.dev/local-path",
+                sized::OPERATION: r#"{"id":"1","action":{"convert":{"class":"sized","capacity":1}}}"#,
+                sized::REPORT: json!({"outcome": outcome}).to_string(),
+            }}});
+            let image = json!({"metadata": old["metadata"], "spec": {"local": {"fsType": "xfs"}}});
+            assert_eq!(as_converted(user, &image, &old).is_some(), is_allowed, "{user} {outcome}");
+        }
     }
 
     #[test]

@@ -1,13 +1,17 @@
 //! PersistentVolumeClaim (core/v1), and the templates of claims that StatefulSets have.
 
 use keelson_objects::field::FieldError;
-use keelson_objects::storage::BETA_CLASS;
+use keelson_objects::meta;
+use keelson_objects::storage::{BETA_CLASS, PROVISIONER, sized};
 use serde_json::{Value, json};
 
 use crate::fields::{Fields, FieldsMut, same};
 use crate::registry::{Cell, Column, Context, Kind, Strategy, Subresource};
 use crate::tables::cells;
 use crate::validation::{Errors, Path, claims, quantity_of, storage};
+
+/// The only user who moves and converts local volumes.
+pub(super) const CONTROLLER_MANAGER: &str = "system:kube-controller-manager";
 
 pub fn kind() -> Kind {
     let column = |name, description, read| Column::new(name, "string", description, Cell::Read(read));
@@ -59,8 +63,9 @@ impl Strategy for ClaimStrategy {
         Errors::of(|errors| claims::validate_spec(claim.sub("spec"), &Path::root("spec"), errors))
     }
 
-    fn validate_update(&self, _context: &Context<'_>, claim: &Value, old: &Value) -> Vec<FieldError> {
-        Errors::of(|errors| validate_change(claim, old, errors))
+    fn validate_update(&self, context: &Context<'_>, claim: &Value, old: &Value) -> Vec<FieldError> {
+        let converted = as_converted(&context.user.name, claim, old);
+        Errors::of(|errors| validate_change(claim, converted.as_ref().unwrap_or(old), errors))
     }
 
     fn warnings(&self, _context: &Context<'_>, claim: &Value, _old: Option<&Value>) -> Vec<String> {
@@ -101,12 +106,24 @@ pub fn warnings_of_spec(spec: &Value, prefix: &str) -> Vec<String> {
     fractions.collect()
 }
 
+/// Returns the old claim with the new class, if the controllers hand a bound claim over to the provisioner of images.
+fn as_converted(user: &str, claim: &Value, old: &Value) -> Option<Value> {
+    let is_sized = meta::annotation(claim, PROVISIONER) == Some(sized::PROVISIONER);
+    (is_sized && user == CONTROLLER_MANAGER && old.sub("status").text("phase") == "Bound").then(|| {
+        let (mut converted, class) = (old.clone(), claim.at(&["spec", "storageClassName"]));
+        let annotations = json!({BETA_CLASS: meta::annotation(claim, BETA_CLASS)});
+        let change = json!({"metadata": {"annotations": annotations}, "spec": {"storageClassName": class}});
+        keelson_objects::patch::merge_patch(&mut converted, &change);
+        converted
+    })
+}
+
 /// A claim gets its volume and its class once; a bound one may ask for more room and another class of attributes.
 fn validate_change(claim: &Value, old: &Value, errors: &mut Errors) {
     const SIZE: &[&str] = &["resources", "requests", "storage"];
     let (mut now, mut before) = (claim.sub("spec").clone(), old.sub("spec").clone());
     let sizes = (quantity_of(now.at(SIZE)), quantity_of(before.at(SIZE)));
-    let [class, old_class] = [claim, old].map(|claim| keelson_objects::meta::annotation(claim, BETA_CLASS));
+    let [class, old_class] = [claim, old].map(|claim| meta::annotation(claim, BETA_CLASS));
     // The class may move from the annotation to its field.
     let has_moved =
         class.is_none() && !before.present("storageClassName") && now.sub("storageClassName").as_str() == old_class;
@@ -200,6 +217,24 @@ mod tests {
             validate_change(&new, &old, &mut errors);
             let found: Vec<String> = errors.into_vec().iter().map(ToString::to_string).collect();
             assert!(found.join("; ").contains(expected) && found.is_empty() == expected.is_empty(), "{found:?}");
+        }
+    }
+
+    #[test]
+    fn only_the_controllers_change_the_class_of_a_converted_claim() {
+        for (user, phase, provisioner, is_allowed) in [
+            (CONTROLLER_MANAGER, "Bound", sized::PROVISIONER, true),
+            ("kubernetes-admin", "Bound", sized::PROVISIONER, false),
+            (CONTROLLER_MANAGER, "Pending", sized::PROVISIONER, false),
+            (CONTROLLER_MANAGER, "Bound", "other", false),
+        ] {
+            let (mut new, mut old) = (claim(phase, "1Gi", "v"), claim(phase, "1Gi", "v"));
+            old["spec"]["storageClassName"] = "standard".into();
+            new["spec"]["storageClassName"] = "sized".into();
+            new["metadata"] = json!({"annotations": {PROVISIONER: provisioner}});
+            let old = as_converted(user, &new, &old).unwrap_or(old);
+            let errors = Errors::of(|errors| validate_change(&new, &old, errors));
+            assert_eq!(errors.is_empty(), is_allowed, "{user} {phase} {provisioner}");
         }
     }
 

@@ -1,12 +1,11 @@
 //! The objects that a cluster has from its first second: the system namespaces, the `kubernetes` Service,
-//! the Service at whose address the cluster's DNS responds, and the StorageClass of
-//! claims that name none.
+//! the Service at whose address the cluster's DNS responds, and the built-in StorageClasses.
 
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use keelson_objects::status::StatusError;
-use keelson_objects::storage::{DEFAULT_CLASS, directories, kept};
+use keelson_objects::storage::{DEFAULT_CLASS, directories, kept, sized};
 use serde_json::{Value, json};
 
 use crate::{
@@ -34,7 +33,11 @@ pub async fn keep(pipeline: &Arc<Pipeline>, made: impl FnOnce()) {
 async fn begin(pipeline: &Arc<Pipeline>) {
     let namespaces = pipeline.registry.served("", "v1", "namespaces");
     if namespaces.is_some_and(|kind| pipeline.cache.get(&kind, "", NAMESPACES[0]).is_none()) {
-        persist(pipeline, "storage.k8s.io", "v1", "storageclasses", "", directories::CLASS, storage_class()).await;
+        for (name, provisioner) in [(directories::CLASS, directories::PROVISIONER), (sized::CLASS, sized::PROVISIONER)]
+        {
+            persist(pipeline, "storage.k8s.io", "v1", "storageclasses", "", name, storage_class(name, provisioner))
+                .await;
+        }
         let class = json!({
             "metadata": { "name": "keelson", "annotations": { "ingressclass.kubernetes.io/is-default-class": "true" } },
             "spec": { "controller": "keelson.dev/gateway" },
@@ -43,10 +46,14 @@ async fn begin(pipeline: &Arc<Pipeline>) {
     }
 }
 
-fn storage_class() -> Value {
+fn storage_class(name: &str, provisioner: &str) -> Value {
+    let mut annotations = json!({ kept::KEEP_DELETED: "24h" });
+    if name == directories::CLASS {
+        annotations[DEFAULT_CLASS] = "true".into();
+    }
     json!({
-        "metadata": { "name": directories::CLASS, "annotations": { DEFAULT_CLASS: "true", kept::KEEP_DELETED: "24h" } },
-        "provisioner": directories::PROVISIONER,
+        "metadata": { "name": name, "annotations": annotations },
+        "provisioner": provisioner,
         "reclaimPolicy": "Delete",
         "volumeBindingMode": "WaitForFirstConsumer",
         "allowVolumeExpansion": true,

@@ -1,5 +1,6 @@
 //! What planners read out of objects. Nothing here does I/O.
 
+pub mod definitions;
 #[cfg(test)]
 pub mod fixtures;
 pub mod meta;

@@ -1,10 +1,16 @@
 //! What the controllers of storage share: claims, volumes and classes as they are found in caches.
 
 use std::fmt;
+use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::PersistentVolume;
+use k8s_openapi::api::core::v1::{ObjectReference, PersistentVolume, PersistentVolumeClaim};
+use k8s_openapi::apimachinery::pkg::api::resource;
 use keelson_client::ObjectKey;
-use keelson_client::storage::{claim_behind, claim_of};
+use keelson_client::events::EventRecorder;
+use keelson_client::informer::Informer;
+use keelson_client::storage::{claim_behind, claim_of, volume_name};
+use keelson_objects::quantity::{Format, Quantity};
+use keelson_objects::storage::{PROVISIONED_BY, directories};
 
 use crate::objects::meta;
 use crate::objects::slim::Pod;
@@ -29,6 +35,29 @@ pub fn disk_key(volume: &PersistentVolume) -> Option<String> {
 pub fn claim_key(volume: &PersistentVolume) -> Option<String> {
     let claim = claim_of(volume)?;
     Some(meta::join_key(claim.namespace.as_deref()?, claim.name.as_deref()?))
+}
+
+/// Whether the claim and the volume name each other.
+pub fn belongs_to(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> bool {
+    volume_name(claim) == volume.metadata.name.as_deref()
+        && claim_of(volume).is_some_and(|it| it.uid == claim.metadata.uid)
+}
+
+pub fn bound_volume(
+    volumes: &Informer<PersistentVolume>,
+    claim: &PersistentVolumeClaim,
+) -> Option<Arc<PersistentVolume>> {
+    volumes.get("", volume_name(claim)?).filter(|volume| belongs_to(volume, claim))
+}
+
+/// Returns true if the volume is a directory or an image of the built-in provisioner.
+pub fn is_local(volume: &PersistentVolume) -> bool {
+    meta::annotation(&volume.metadata, PROVISIONED_BY) == Some(directories::PROVISIONER)
+}
+
+/// Returns a number of bytes in its canonical form, such as `2Gi`.
+pub fn quantity(bytes: u64) -> resource::Quantity {
+    resource::Quantity(Quantity::units(bytes.try_into().unwrap_or(i64::MAX), Format::BinarySi).to_string())
 }
 
 /// The keys of the claims that a pod uses.
@@ -69,5 +98,12 @@ impl Notice {
 
     pub fn warning(reason: &'static str, message: impl Into<String>) -> Self {
         Self { is_warning: true, reason, message: message.into() }
+    }
+
+    pub fn record(&self, events: &EventRecorder, about: &ObjectReference) {
+        match self.is_warning {
+            true => events.warning(about, self.reason, self.message.as_str()),
+            false => events.normal(about, self.reason, self.message.as_str()),
+        }
     }
 }

@@ -1,8 +1,15 @@
-//! The controllers of PersistentVolumes, their claims and their attachments.
+//! The controllers of PersistentVolumes, their claims, attachments and snapshots.
 
 pub mod attachdetach;
 pub mod ephemeralvolume;
+mod evictions;
+#[cfg(test)]
+mod fixtures;
 pub mod localvolume;
+mod origins;
 pub mod persistentvolume;
 pub mod storageprotection;
 pub mod volumemove;
+pub mod volumeoperation;
+pub mod volumesnapshot;
+mod writes;

@@ -1,5 +1,5 @@
 //! NodeRestriction: a node's agent writes only its own Node, Lease and CSINode and the pods that run on it, and gets tokens only
-//! for those pods. The rules are upstream's (`plugin/pkg/admission/noderestriction`), and one more for local volumes.
+//! for those pods. The rules are upstream's (`plugin/pkg/admission/noderestriction`), and more for local volumes and their snapshots.
 
 mod nodes;
 mod pods;
@@ -35,6 +35,7 @@ impl Plugin for NodeRestriction {
                     | ("certificates.k8s.io", "certificatesigningrequests")
                     | ("coordination.k8s.io", "leases")
                     | ("resource.k8s.io", "resourceslices")
+                    | ("snapshot.storage.k8s.io", "volumesnapshotcontents")
                     | ("storage.k8s.io", "csinodes")
             )
     }
@@ -71,6 +72,7 @@ fn check(attributes: &Attributes<'_>, node: &str) -> Result<(), String> {
         "persistentvolumeclaims" if subresource != "status" => Err("may only update PVC status".to_owned()),
         "persistentvolumeclaims" => storage::check_claim(object, old, node),
         "persistentvolumes" => storage::check_volume(object, old, node),
+        "volumesnapshotcontents" => storage::check_snapshot_content(object, old, subresource, node),
         "resourceslices" if old_object.unwrap_or(object).sub("spec").text("nodeName") != node => {
             let verb = operation.name().to_lowercase();
             Err(format!("can only {verb} ResourceSlice with the same NodeName as the requesting node"))

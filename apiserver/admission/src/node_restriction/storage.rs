@@ -1,14 +1,16 @@
 //! What an agent may write about storage: how far a claim's expansion has come, and that a volume's directory is there, is gone,
-//! must make room, or how far its move has come.
+//! must make room, or how far its move has come. It also reports on its images and their snapshots.
 
+use keelson_objects::meta;
 use keelson_objects::storage::kept::KEEP_DELETED;
-use keelson_objects::storage::moves::REPORT;
-use keelson_objects::{meta, storage::directories};
+use keelson_objects::storage::snapshots::{self, GIVEN_UP, SCHEDULED};
+use keelson_objects::storage::{directories, moves, sized};
 use serde_json::{Value, json};
 
 use crate::fields::{Fields, same};
 use crate::validation::meta::unchanged;
 
+const REPORTS: [&str; 2] = [moves::REPORT, sized::REPORT];
 const OF_EXPANSION: [&str; 4] = ["allocatedResourceStatuses", "allocatedResources", "capacity", "conditions"];
 
 /// All but finalizers and status.
@@ -33,27 +35,57 @@ pub(super) fn check_claim(claim: &Value, old: &Value, node: &str) -> Result<(), 
 }
 
 pub(super) fn check_volume(volume: &Value, old: &Value, node: &str) -> Result<(), String> {
-    if meta::deletion_timestamp(old).is_some()
-        && is_unchanged(volume, old)
-        && meta::finalizers(volume).eq(meta::finalizers(old).filter(|finalizer| *finalizer != directories::FINALIZER))
-        && same(volume.sub("status"), old.sub("status"))
-    {
-        return Ok(());
-    }
-    // Authorization goes by a cache, in which a volume that has just moved may still be this node's.
-    let (is_own, report) = (meta::label(old, directories::NODE) == Some(node), meta::annotation(volume, REPORT));
+    let (finalizer, annotation) = (directories::FINALIZER, directories::CREATE);
+    let only_reports = |key: &str| {
+        let report = meta::annotation(volume, key);
+        report != meta::annotation(old, key) && only_annotates(volume, old, key, report)
+    };
     let is_released = old.sub("status").text("phase") == "Released";
-    if only_annotates(volume, old, directories::CREATE, Some("false"))
-        || (is_own && report != meta::annotation(old, REPORT) && only_annotates(volume, old, REPORT, report))
+    if only_finalizes(volume, old, finalizer)
+        || only_annotates(volume, old, annotation, Some("false"))
+        || (is_on(old, node) && REPORTS.into_iter().any(only_reports))
         || (is_released && only_annotates(volume, old, KEEP_DELETED, Some("0")))
     {
         return Ok(());
     }
-    let (finalizer, annotation) = (directories::FINALIZER, directories::CREATE);
     Err(format!(
         "node {node:?} can only remove the finalizer {finalizer:?} of a deleted volume, set {annotation:?} to false, set \
-         {REPORT:?}, or set {KEEP_DELETED:?} of a released volume to 0"
+         one of {REPORTS:?}, or set {KEEP_DELETED:?} of a released volume to 0"
     ))
+}
+
+pub(super) fn check_snapshot_content(
+    content: &Value,
+    old: &Value,
+    subresource: &str,
+    node: &str,
+) -> Result<(), String> {
+    let is_allowed = if subresource == "status" {
+        is_unchanged(content, old) && meta::finalizers(content).eq(meta::finalizers(old))
+    } else {
+        only_finalizes(content, old, snapshots::FINALIZER)
+            || (meta::label(old, SCHEDULED) == Some("true") && only_annotates(content, old, GIVEN_UP, Some("true")))
+    };
+    if is_allowed && is_on(old, node) {
+        return Ok(());
+    }
+    Err(format!(
+        "node {node:?} can only write the status of its own contents, remove the finalizer {:?} of a deleted one, or set \
+         {GIVEN_UP:?} of a scheduled one to true",
+        snapshots::FINALIZER
+    ))
+}
+
+/// Authorization goes by a cache, in which an object that has just moved may still be this node's.
+fn is_on(object: &Value, node: &str) -> bool {
+    meta::label(object, directories::NODE) == Some(node)
+}
+
+fn only_finalizes(object: &Value, old: &Value, finalizer: &str) -> bool {
+    meta::deletion_timestamp(old).is_some()
+        && is_unchanged(object, old)
+        && meta::finalizers(object).eq(meta::finalizers(old).filter(|present| *present != finalizer))
+        && same(object.sub("status"), old.sub("status"))
 }
 
 fn only_annotates(volume: &Value, old: &Value, key: &str, value: Option<&str>) -> bool {
@@ -67,6 +99,43 @@ fn only_annotates(volume: &Value, old: &Value, key: &str, value: Option<&str>) -
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn patched(object: &Value, patch: &Value) -> Value {
+        let mut object = object.clone();
+        keelson_objects::patch::merge_patch(&mut object, patch);
+        object
+    }
+
+    #[test]
+    fn an_agent_reports_on_its_own_images_and_asks_for_nothing() {
+        let old = json!({"metadata": {"labels": {directories::NODE: "a"}}});
+        for key in sized::ANNOTATIONS {
+            let volume = patched(&old, &json!({"metadata": {"annotations": {key: "{}"}}}));
+            assert_eq!(check_volume(&volume, &old, "a").is_ok(), key == sized::REPORT, "{key}");
+            assert!(check_volume(&volume, &old, "b").is_err(), "{key}");
+        }
+    }
+
+    #[test]
+    fn an_agent_reports_on_its_own_snapshots_and_gives_up_only_scheduled_ones() {
+        let plain =
+            json!({"metadata": {"labels": {directories::NODE: "a"}, "finalizers": [snapshots::FINALIZER, "x"]}});
+        let deleted = patched(&plain, &json!({"metadata": {"deletionTimestamp": "2026-01-01T00:00:00Z"}}));
+        let scheduled = patched(&plain, &json!({"metadata": {"labels": {SCHEDULED: "true"}}}));
+        for (old, subresource, patch, is_allowed) in [
+            (&plain, "status", json!({"status": {"readyToUse": true}}), true),
+            (&plain, "status", json!({"metadata": {"labels": {SCHEDULED: "true"}}}), false),
+            (&plain, "", json!({"spec": {"deletionPolicy": "Delete"}}), false),
+            (&plain, "", json!({"metadata": {"finalizers": ["x"]}}), false),
+            (&deleted, "", json!({"metadata": {"finalizers": ["x"]}}), true),
+            (&deleted, "", json!({"metadata": {"finalizers": []}}), false),
+            (&plain, "", json!({"metadata": {"annotations": {GIVEN_UP: "true"}}}), false),
+            (&scheduled, "", json!({"metadata": {"annotations": {GIVEN_UP: "true"}}}), true),
+        ] {
+            let allows = |node| check_snapshot_content(&patched(old, &patch), old, subresource, node).is_ok();
+            assert_eq!([allows("a"), allows("b")], [is_allowed, false], "{patch}");
+        }
+    }
 
     #[test]
     fn an_agent_lets_go_of_deleted_volumes_and_changes_nothing_else() {

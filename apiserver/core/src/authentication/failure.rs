@@ -23,18 +23,25 @@ pub struct Failure {
     reasons: Vec<String>,
     /// The credentials could not be checked now, and may be valid.
     is_temporary: bool,
+    /// What the client is told if the server cannot check credentials until somebody repairs it.
+    advice: Option<&'static str>,
 }
 
 impl Failure {
     pub fn new(reason: impl Into<String>) -> Failure {
         let mut reason = reason.into();
         reason.truncate(reason.floor_char_boundary(MAX_REASON_LENGTH));
-        Failure { reasons: vec![reason], is_temporary: false }
+        Failure { reasons: vec![reason], ..Failure::default() }
     }
 
     /// Creates a failure which means that the credentials could not be checked now, so the client should retry.
     pub fn temporary(reason: impl Into<String>) -> Failure {
         Failure { is_temporary: true, ..Failure::new(reason) }
+    }
+
+    /// Creates a failure that lasts until an administrator follows the advice.
+    pub(super) fn needing_repair(advice: &'static str) -> Failure {
+        Failure { advice: Some(advice), ..Failure::new(advice) }
     }
 
     pub fn is_empty(&self) -> bool {
@@ -48,6 +55,7 @@ impl Failure {
             Err(other) => other,
         };
         self.is_temporary |= other.is_temporary;
+        self.advice = self.advice.or(other.advice);
         for reason in other.reasons {
             if !self.reasons.contains(&reason) {
                 self.reasons.push(reason);
@@ -56,11 +64,11 @@ impl Failure {
         None
     }
 
-    /// Returns the error for the client: 429 for a temporary failure, otherwise 401. It does not reveal the reasons.
+    /// Returns the error for the client: 429 for a temporary failure, otherwise 401. It reveals no reason but the advice.
     pub fn status(&self) -> StatusError {
         match self.is_temporary {
             true => StatusError::too_many_requests("the credentials cannot be checked now, please try again later", 1),
-            false => StatusError::unauthorized(""),
+            false => StatusError::unauthorized(self.advice.unwrap_or_default()),
         }
     }
 }

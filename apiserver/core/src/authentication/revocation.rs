@@ -19,12 +19,38 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A new connection with a revoked certificate stays open for this long, so that its client gets an error that it can show.
 /// Then it is closed, so that a client which has a new certificate by then connects with that.
 const CLOSE_DELAY: Duration = Duration::from_secs(3);
+/// The store does not consult the list, so root on a server can always do this.
+const DAMAGED: &str = "the list of revoked certificates is damaged: as root on a server, delete the key \
+    /keelson/revoked-certificates with etcdctl, and repeat the revocations";
 
 /// The revocations by user name, and the store revision at which they were last changed.
 #[derive(Default)]
 struct RevocationList {
     revision: i64,
     by_name: HashMap<String, Vec<Entry>>,
+    /// True if this server has only ever read a damaged list, so that any certificate may be revoked.
+    is_unknown: bool,
+}
+
+impl RevocationList {
+    /// Parses the stored list. If that is damaged, the entries of the `last` one stay in force.
+    fn parse(json: &[u8], revision: i64, last: Option<&RevocationList>) -> RevocationList {
+        let mut list = RevocationList { revision, ..RevocationList::default() };
+        match serde_json::from_slice::<Vec<Entry>>(json) {
+            Ok(entries) => {
+                tracing::info!(entries = entries.len(), "read the list of revoked certificates");
+                for entry in entries {
+                    list.by_name.entry(entry.name.clone()).or_default().push(entry);
+                }
+            }
+            Err(error) => {
+                tracing::error!(%error, "{DAMAGED}");
+                list.by_name = last.map(|last| last.by_name.clone()).unwrap_or_default();
+                list.is_unknown = last.is_none_or(|last| last.is_unknown);
+            }
+        }
+        list
+    }
 }
 
 /// This server's copy of the list of revoked client certificates.
@@ -68,25 +94,20 @@ impl Revocations {
         if known == Some(found.map_or(0, |found| found.mod_revision)) {
             return Ok(());
         }
-        let mut list = RevocationList::default();
-        if let Some(found) = store.range(request).await?.kvs.pop() {
-            list.revision = found.mod_revision;
-            let entries: Vec<Entry> = serde_json::from_slice(&found.value).unwrap_or_else(|error| {
-                tracing::error!(%error, key = STORE_KEY, "the list of revoked certificates is damaged, and is ignored");
-                Vec::new()
-            });
-            tracing::info!(entries = entries.len(), "read the list of revoked certificates");
-            for entry in entries {
-                list.by_name.entry(entry.name.clone()).or_default().push(entry);
-            }
-        }
+        let list = match store.range(request).await?.kvs.pop() {
+            Some(found) => RevocationList::parse(&found.value, found.mod_revision, self.list.load().as_deref()),
+            None => RevocationList::default(),
+        };
         self.list.store(Some(Arc::new(list)));
         self.changes.send_replace(());
         Ok(())
     }
 
-    /// Returns the certificate's user, or fails if the certificate is revoked.
+    /// Returns the certificate's user, or fails if the certificate is revoked or may be.
     pub fn user_of(&self, certificate: &ClientCertificate) -> Result<Arc<User>, Failure> {
+        if self.list.load().as_ref().is_some_and(|list| list.is_unknown) {
+            return Err(Failure::needing_repair(DAMAGED));
+        }
         match self.is_revoked(certificate) {
             true => {
                 Err(Failure::new(format!("the client certificate of {:?} has been revoked", certificate.user.name)))
@@ -95,9 +116,9 @@ impl Revocations {
         }
     }
 
-    /// Returns true if any certificate of this user name is revoked.
+    /// Returns true if any certificate of this user name is revoked or may be.
     pub fn lists(&self, name: &str) -> bool {
-        self.list.load().as_ref().is_some_and(|list| list.by_name.contains_key(name))
+        self.list.load().as_ref().is_some_and(|list| list.is_unknown || list.by_name.contains_key(name))
     }
 
     /// Returns when a connection with this certificate must be closed: it is revoked, or has expired.
@@ -119,5 +140,21 @@ impl Revocations {
         let entries = list.as_ref().and_then(|list| list.by_name.get(&certificate.user.name));
         let ClientCertificate { user, key_sha256, issued_at, .. } = certificate;
         entries.into_iter().flatten().any(|entry| entry.covers(&user.name, key_sha256, *issued_at))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_damaged_list_undoes_no_revocation() {
+        let good = RevocationList::parse(br#"[{"name": "jane", "revokedAt": 1}]"#, 1, None);
+        let kept = RevocationList::parse(b"[{", 2, Some(&good));
+        assert!(kept.by_name.contains_key("jane") && !kept.is_unknown);
+        let unknown = RevocationList::parse(b"[{", 2, None);
+        assert!(RevocationList::parse(b"", 3, Some(&unknown)).is_unknown);
+        assert!(!RevocationList::parse(b"[]", 3, Some(&unknown)).is_unknown);
+        assert!(DAMAGED.contains(STORE_KEY));
     }
 }

@@ -159,6 +159,13 @@ impl Cache {
         self.snapshot(kind).get(&kind.relative_key(namespace, name))
     }
 
+    /// Returns a cluster-scoped object for a caller that cannot hold on to its kind, because that comes and goes.
+    pub(crate) fn get_custom(&self, group: &str, resource: &str, name: &str) -> Option<Arc<Entry>> {
+        let kinds = self.kinds.load();
+        let mut versions = kinds.all().iter().rev().filter(|it| it.kind.group == group && it.kind.resource == resource);
+        versions.find_map(|it| it.current().get(&it.kind.relative_key("", name)))
+    }
+
     pub fn snapshot(&self, kind: &Kind) -> Arc<Snapshot> {
         self.kinds.load().of(kind).expect("a kind is there for as long as somebody has it").current()
     }

@@ -4,7 +4,7 @@ use keelson_objects::meta;
 use keelson_objects::quantity::Quantity;
 use keelson_objects::selector::label::Selector;
 use keelson_objects::storage::damage::{DATA_IS_GONE, DATA_LOST, DATA_PRESENT, RECOVER_VOLUME};
-use keelson_objects::storage::{PROVISIONED_BY, SELECTED_NODE};
+use keelson_objects::storage::{PROVISIONED_BY, SELECTED_NODE, directories, sized};
 use keelson_process::terminal::quoted;
 use serde_json::Value;
 
@@ -40,9 +40,16 @@ pub fn claim(inquiry: &Inquiry, claim: &Value) -> Finding {
     let recorded = event.text("message");
     let cause = match event.text("reason") {
         "WaitForFirstConsumer" | "WaitForPodScheduled" => {
+            // The provisioner of images says before a node is chosen that no node or no data source will do.
+            let is_obstacle = |event: &&Value| {
+                event.text("reason") == "ProvisioningFailed"
+                    && event.sub("source").text("component") == sized::PROVISIONER
+                    && meta::annotation(claim, sized::SOURCE_NODE).is_none()
+            };
+            let obstacle = events.iter().find(is_obstacle).map(|event| not_provisioned(&this, event));
             return Finding::new(
                 "gets its volume when a pod that uses it gets a node",
-                unscheduled_user(inquiry, claim),
+                unscheduled_user(inquiry, claim).or(obstacle),
             );
         }
         "ProvisioningFailed" if recorded.starts_with("storageclass") && recorded.ends_with("not found") => {
@@ -58,14 +65,11 @@ pub fn claim(inquiry: &Inquiry, claim: &Value) -> Finding {
             let silent = || {
                 let message =
                     format!("the provisioner {provisioner} has not made a volume for {this} in {}", duration(age));
-                Cause::new(
-                    "NoProvisioner",
-                    this.clone(),
-                    message,
-                    "install or repair that provisioner, or use another StorageClass",
-                )
-                .keyed(provisioner)
-                .advisory(age < PROVISIONING)
+                let next = match provisioner {
+                    directories::PROVISIONER | sized::PROVISIONER => "see whether the controllers run: keelson status",
+                    _ => "install or repair that provisioner, or use another StorageClass",
+                };
+                Cause::new("NoProvisioner", this.clone(), message, next).keyed(provisioner).advisory(age < PROVISIONING)
             };
             failed.map(|failed| not_provisioned(&this, failed)).or_else(|| (age >= 3).then(silent))
         }

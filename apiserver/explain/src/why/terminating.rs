@@ -1,7 +1,7 @@
 //! An object that was deleted and is still there: its finalizers, who should remove them, and what they wait for.
 
 use keelson_objects::meta;
-use keelson_objects::storage::{CLAIM_PROTECTION, VOLUME_PROTECTION, directories};
+use keelson_objects::storage::{CLAIM_PROTECTION, VOLUME_PROTECTION, directories, snapshots};
 use serde_json::Value;
 
 use super::finding::{Cause, Finding};
@@ -77,9 +77,15 @@ fn held_by(inquiry: &Inquiry, object: &Value, finalizer: &str, overdue: i64) -> 
             leaving(inquiry, "", |resource| resource == (group, plural), "")
         }
         VOLUME_PROTECTION | "orphan" | "batch.kubernetes.io/job-tracking" => Vec::new(),
-        directories::FINALIZER => {
+        snapshots::FINALIZER if !namespace.is_empty() => {
+            let message = format!("{this} is kept while a claim is restored from it or rolled back to it");
+            let next = "wait for that claim, or delete it if it is new and not needed";
+            return vec![Cause::new("InUse", this, message, next).advisory(overdue < 12 * PROMPT)];
+        }
+        directories::FINALIZER | snapshots::FINALIZER => {
             let node = meta::label(object, directories::NODE).unwrap_or_default();
-            let message = format!("{this} is kept until the agent of node {node} has deleted its directory");
+            let data = if finalizer == snapshots::FINALIZER { "data" } else { "directory" };
+            let message = format!("{this} is kept until the agent of node {node} has deleted its {data}");
             let next =
                 "start that node, or see its agent's log. Without the finalizer, the data would stay on its disk";
             return vec![Cause::new("Finalizer", this, message, next).advisory(overdue < 12 * PROMPT)];

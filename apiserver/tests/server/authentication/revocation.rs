@@ -102,6 +102,11 @@ async fn a_revoked_certificate_is_refused_and_its_connections_are_closed() {
         "admin"
     );
 
+    // A server that has never read a good list accepts no certificate.
+    cluster.plant(KEY, &json!("damaged"));
+    cluster.restart().await;
+    assert_eq!(accepted(&cluster, "kept").await, [false; 2]);
+
     cluster.plant(KEY, &Value::Array(Vec::new()));
     eventually("the revocation is undone", async || accepted(&cluster, "lost").await == [true; 2]).await;
 }

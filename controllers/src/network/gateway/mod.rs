@@ -6,7 +6,6 @@
 mod acme;
 mod class_addresses;
 mod conditions;
-mod definitions;
 mod policies;
 mod problems;
 mod published;

@@ -24,7 +24,6 @@ use serde_json::json;
 
 use super::acme::Acme;
 use super::class_addresses::Classes;
-use super::definitions::Definition;
 use super::policies::Used;
 use super::problems::{Certificates, Faults, Told};
 use super::published::{self, Needed, Present, Wanted};
@@ -34,6 +33,7 @@ use super::view::{INGRESS_PORTS, Offer, View};
 use super::writes::{self, Change, Write};
 use super::{services, status};
 use crate::framework::{Context, Error, Reconciler};
+use crate::objects::definitions::Definition;
 
 /// Of each sort in one round, so that a new certificate does not wait for the status of thousands of Ingresses.
 const MAX_WRITES: usize = 256;
@@ -76,7 +76,6 @@ struct Active {
 
 impl Controller {
     pub fn new(context: &Context, watcher: Watcher, is_active: Arc<AtomicBool>) -> Controller {
-        let definitions = Resource::new("apiextensions.k8s.io", "v1", "customresourcedefinitions");
         let (sources, events) = (Sources::start(&watcher), context.events("gateway-controller"));
         let memory = Memory {
             sources,
@@ -92,7 +91,7 @@ impl Controller {
             nodes: context.informer(),
             services: context.informer(),
             slices: context.informer(),
-            definitions: watcher.watch(&definitions, InformerOptions::default()),
+            definitions: watcher.watch(&Definition::resource(), InformerOptions::default()),
             classes: watcher.watch(&Resource::of::<networking::IngressClass>(), InformerOptions::default()),
             published: watcher.watch(&Resource::of::<core::Secret>(), sources::published()),
             memory: memory.into(),
@@ -136,7 +135,8 @@ impl Controller {
     /// None while a watch has not synced; it starts another round when it has.
     fn round(&self, memory: &mut Memory) -> Option<Round> {
         (self.definitions.has_synced() && self.published.has_synced() && self.classes.has_synced()).then_some(())?;
-        let versions: Versions = self.definitions.store().values().filter_map(|it| it.served.clone()).collect();
+        let versions: Versions =
+            self.definitions.store().values().filter_map(|it| it.served_in(keelson_routing::GATEWAY_GROUP)).collect();
         memory.sources.follow(&self.watcher, &versions);
         let mut watched = memory.sources.watched()?;
         let objects = &mut watched.objects;

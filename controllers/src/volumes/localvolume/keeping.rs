@@ -5,7 +5,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Namespace, PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::StorageClass;
-use keelson_client::storage::{claim_of, volume_name};
+use keelson_client::storage::volume_name;
 use keelson_objects::storage::kept::{self, OWNER, UNDELETED_FROM};
 
 use crate::objects::meta;
@@ -28,12 +28,6 @@ pub fn time_left(volume: &PersistentVolume, now: Timestamp, uptime: Duration) ->
     let released = volume.status.as_ref().and_then(|status| status.last_phase_transition_time.as_ref());
     let age = released.map_or(uptime, |time| now.duration_since(time.0).try_into().unwrap_or_default());
     period.saturating_sub(age).max(period.min(AFTER_START).saturating_sub(uptime))
-}
-
-/// Whether the claim and the volume name each other.
-pub fn belongs_to(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> bool {
-    volume_name(claim) == volume.metadata.name.as_deref()
-        && claim_of(volume).is_some_and(|it| it.uid == claim.metadata.uid)
 }
 
 /// Whether a claim, which has the namespace and the name of a released volume's earlier one, gets that volume.

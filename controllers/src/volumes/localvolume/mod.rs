@@ -1,10 +1,12 @@
-//! The provisioner of a new cluster: a claim gets a directory on the node where its first pod runs.
+//! The provisioner of a new cluster: a claim gets a directory or an image on the node where its first pod runs.
 //!
 //! It does what a provisioner from elsewhere would, by the same annotations, and minds only claims and volumes that name
-//! it. The directory itself is the node agent's: made once, and gone before the volume is.
+//! it. The data itself is the node agent's: made once, and gone before the volume is.
 
+mod images;
 mod keeping;
 mod plan;
+mod provisioning;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,25 +16,29 @@ use k8s_openapi::api::core::v1::{Namespace, Node, PersistentVolume, PersistentVo
 use k8s_openapi::api::storage::v1::StorageClass;
 use keelson_client::events::EventRecorder;
 use keelson_client::informer::Informer;
+use keelson_client::local_volumes::image_mode;
 use keelson_client::storage::{capacity, claim_of, class_of_claim, is_bound, request, volume_name};
 use keelson_client::workqueue::WorkQueue;
 use keelson_client::{Cached, Client, DeleteOptions, Patch, reference};
 use keelson_formats::durations;
-use keelson_objects::quantity::Quantity;
 use keelson_objects::storage::directories::PROVISIONER;
 use keelson_objects::storage::kept::{self, KEEP_DELETED, OWNER, UNDELETED_FROM};
-use keelson_objects::storage::{PROVISIONER as ASKED, SELECTED_NODE};
+use keelson_objects::storage::sized;
 use serde_json::json;
 use tokio::time::Instant;
 
+use super::origins::is_being_cloned;
+use super::writes::{Write, Writer};
 use crate::framework::{Context, Entry, Error, Reconciler, entry, follow};
 use crate::objects::meta;
-use crate::objects::storage::Item;
-use plan::{Rejection, Step};
+use crate::objects::storage::{Item, WAITING, belongs_to, is_local};
+use plan::Step;
 
 const WORKERS: usize = 4;
 /// A volume that has gone back to its claim stays Released until it is bound. It is checked again after this, in case the claim has gone.
 const BINDING: Duration = Duration::from_secs(5);
+/// A released volume that is being cloned is checked again after this.
+const CLONING: Duration = Duration::from_secs(5);
 
 pub const ENTRY: Entry = Entry { name: "local-volume-provisioner-controller", prepare: |_| entry::ready(start) };
 
@@ -45,37 +51,41 @@ async fn start(context: Arc<Context>) {
         classes: context.informer(),
         nodes: context.informer(),
         events: context.events(PROVISIONER),
+        writer: Writer::new(&context, sized::PROVISIONER),
         started: Instant::now(),
     });
     let (claims, volumes) = (provisioner.claims.clone(), provisioner.volumes.clone());
     tokio::join!(claims.synced(), volumes.synced(), provisioner.classes.synced(), provisioner.nodes.synced());
+    let classes = provisioner.classes.clone();
     context.start_workers(ENTRY.name, WORKERS, &queue, provisioner);
-    context.spawn_vital(ENTRY.name, follow_own(claims, is_asked, Item::Claim, queue.clone()));
-    context.spawn_vital(ENTRY.name, follow_own(volumes, plan::is_ours, Item::Volume, queue));
+    context.spawn_vital(ENTRY.name, async move {
+        let queue_claim = |claim: &PersistentVolumeClaim| queue.add(Item::Claim(claim.key()));
+        let queue_waiting = |class: &StorageClass| {
+            claims.by_index(WAITING, meta::name(&class.metadata)).iter().for_each(|claim| queue_claim(claim));
+        };
+        let queue_volume = |volume: &PersistentVolume| {
+            queue.add(Item::Volume(volume.key()));
+            named_claim(&claims, volume).iter().for_each(|claim| queue_claim(claim));
+        };
+        // Only its class or its volume tells whether a claim is ours, so all claims are queued.
+        tokio::join!(
+            follow::present(&claims, |_| true, queue_claim),
+            follow::present(&classes, |class| class.provisioner == sized::PROVISIONER, queue_waiting),
+            follow::present(&volumes, is_local, queue_volume),
+        );
+    });
 }
 
-/// The claim waits for a volume, for its earlier one, or for more room; or it says how long its volume is kept.
-fn is_asked(claim: &PersistentVolumeClaim) -> bool {
-    let annotation = |key| meta::annotation(&claim.metadata, key);
-    let is_undeleted = annotation(UNDELETED_FROM).is_some() && !is_bound(claim);
-    let is_waiting = (volume_name(claim).is_none() || is_undeleted || wants_more(claim))
-        && claim.metadata.deletion_timestamp.is_none();
-    annotation(ASKED) == Some(PROVISIONER) && (is_waiting || (annotation(KEEP_DELETED).is_some() && is_bound(claim)))
+/// Returns the claim that has the name in the volume's `claimRef`, whatever its UID is.
+fn named_claim(
+    claims: &Informer<PersistentVolumeClaim>,
+    volume: &PersistentVolume,
+) -> Option<Arc<PersistentVolumeClaim>> {
+    claim_of(volume).and_then(|it| claims.get(it.namespace.as_deref()?, it.name.as_deref()?))
 }
 
 fn wants_more(claim: &PersistentVolumeClaim) -> bool {
-    let has = claim.status.as_ref().and_then(|status| status.capacity.as_ref()?.get("storage")?.0.parse().ok());
-    is_bound(claim) && has.is_some_and(|has: Quantity| has < request(claim))
-}
-
-/// Queues what concerns this provisioner.
-async fn follow_own<K: Cached>(
-    informer: Informer<K>,
-    concerns: fn(&K) -> bool,
-    item: fn(keelson_client::ObjectKey) -> Item,
-    queue: WorkQueue<Item>,
-) {
-    follow::present(&informer, concerns, |object| queue.add(item(object.key()))).await;
+    is_bound(claim) && plan::granted(claim).is_some_and(|has| has < request(claim))
 }
 
 struct Provisioner {
@@ -85,46 +95,13 @@ struct Provisioner {
     classes: Informer<StorageClass>,
     nodes: Informer<Node>,
     events: EventRecorder,
+    writer: Writer,
     started: Instant,
 }
 
 impl Provisioner {
-    async fn provision(&self, claim: &PersistentVolumeClaim) -> Result<(), Error> {
-        let class = class_of_claim(claim).and_then(|class| self.classes.get("", class));
-        let Some(class) = class.filter(|class| class.provisioner == PROVISIONER) else { return Ok(()) };
-        if self.volumes.get("", &plan::name(claim)).is_some() {
-            return Ok(());
-        }
-        let about = reference(claim);
-        let mut volume = match plan::volume(claim, &class, |node| self.nodes.get("", node)) {
-            Ok(volume) => volume,
-            Err(rejection) => {
-                let class = meta::name(&class.metadata);
-                let message = format!("failed to provision volume with StorageClass {class:?}: {rejection}");
-                self.events.warning(&about, "ProvisioningFailed", message);
-                if matches!(rejection, Rejection::Node(_)) {
-                    // The scheduler chooses anew.
-                    let metadata = json!({"resourceVersion": claim.metadata.resource_version, "annotations": {SELECTED_NODE: null}});
-                    let api = self.client.namespaced::<PersistentVolumeClaim>(meta::namespace(&claim.metadata));
-                    api.patch(meta::name(&claim.metadata), &Patch::Merge(json!({"metadata": metadata}))).await?;
-                }
-                return Ok(());
-            }
-        };
-        if let Some(period) = keeping::period(claim, &class) {
-            let owner = kept::owner(meta::uid(&self.namespace_of(claim).await?.metadata));
-            let annotations = volume.metadata.annotations.get_or_insert_default();
-            annotations.extend([(KEEP_DELETED.to_owned(), durations::text(period)), (OWNER.to_owned(), owner)]);
-        }
-        match self.client.all::<PersistentVolume>().create(&volume).await {
-            Err(error) if error.is_already_exists() => Ok(()),
-            Err(error) => Err(error.into()),
-            Ok(volume) => {
-                let message = format!("Successfully provisioned volume {}", meta::name(&volume.metadata));
-                self.events.normal(&about, "ProvisioningSucceeded", message);
-                Ok(())
-            }
-        }
+    fn class_of(&self, claim: &PersistentVolumeClaim) -> Option<Arc<StorageClass>> {
+        self.classes.get("", class_of_claim(claim)?)
     }
 
     /// A cache could still have an earlier namespace of that name.
@@ -142,7 +119,26 @@ impl Provisioner {
                 .patch(meta::name(&volume.metadata), &Patch::Merge(json!({"metadata": metadata})))
                 .await?;
         }
-        if wants_more(claim) { self.grow(claim, volume).await } else { Ok(()) }
+        match image_mode(volume) {
+            Some(_) => self.adapt_image(claim, volume).await,
+            None if wants_more(claim) => self.grow(claim, volume).await,
+            None => Ok(()),
+        }
+    }
+
+    async fn adapt_image(&self, claim: &PersistentVolumeClaim, volume: &PersistentVolume) -> Result<(), Error> {
+        if let Some(write) = images::resize(claim, volume, Timestamp::now()) {
+            return Ok(self.writer.apply(write).await?);
+        }
+        let provisioner = self.class_of(claim).map(|class| class.provisioner.clone());
+        let Some(write) = images::reclassify(claim, volume, provisioner.as_deref()) else { return Ok(()) };
+        let outcome = self.writer.apply(write).await;
+        // A ResourceQuota for the new class may have no room for the claim.
+        if let Some(error) = outcome.as_ref().err().filter(|error| error.is_forbidden()) {
+            let message = format!("The volume is converted, but its claim cannot get the new class: {error}");
+            self.writer.apply(Write::warn(claim, "VolumeOperationWaits", message)).await?;
+        }
+        Ok(outcome?)
     }
 
     /// A directory takes what the disk has: only the numbers change.
@@ -162,6 +158,10 @@ impl Provisioner {
 
     /// Returns when the volume has to be checked again.
     async fn keep_up(&self, volume: &PersistentVolume) -> Result<Option<Duration>, Error> {
+        if let Some(write) = images::follow_report(volume) {
+            self.writer.apply(write).await?;
+            return Ok(None);
+        }
         match plan::upkeep(volume) {
             Step::Nothing => Ok(None),
             Step::Reclaim => self.reclaim(volume).await,
@@ -182,9 +182,9 @@ impl Provisioner {
         // Somebody may have saved it since, by another reclaim policy or claim.
         let resource_version = volume.metadata.resource_version.clone();
         let left = keeping::time_left(volume, Timestamp::now(), self.started.elapsed());
-        let claim = claim_of(volume).and_then(|it| self.claims.get(it.namespace.as_deref()?, it.name.as_deref()?));
+        let claim = named_claim(&self.claims, volume);
         if let Some(claim) = claim.filter(|claim| volume_name(claim) == Some(name)) {
-            if keeping::belongs_to(volume, &claim) {
+            if belongs_to(volume, &claim) {
                 return Ok(Some(BINDING));
             }
             let namespace = self.namespace_of(&claim).await?;
@@ -198,6 +198,9 @@ impl Provisioner {
         }
         if !left.is_zero() {
             return Ok(Some(left));
+        }
+        if is_being_cloned(&self.volumes, name) {
+            return Ok(Some(CLONING));
         }
         let unchanged = DeleteOptions { resource_version, ..DeleteOptions::of_uid(meta::uid(&volume.metadata)) };
         match api.delete(name, &unchanged).await {
@@ -213,16 +216,18 @@ impl Reconciler for Provisioner {
     async fn reconcile(&self, item: &Item) -> Result<Option<Duration>, Error> {
         match item {
             Item::Claim(key) => {
-                let Some(claim) = self.claims.get_key(key).filter(|claim| is_asked(claim)) else { return Ok(None) };
-                match volume_name(&claim).map(|volume| self.volumes.get("", volume)) {
-                    None => self.provision(&claim).await?,
-                    Some(Some(volume)) if keeping::belongs_to(&volume, &claim) => self.adapt(&claim, &volume).await?,
-                    Some(Some(volume)) if plan::is_ours(&volume) => return self.keep_up(&volume).await,
+                let Some(claim) = self.claims.get_key(key) else { return Ok(None) };
+                let is_undeleted = meta::annotation(&claim.metadata, UNDELETED_FROM).is_some()
+                    && claim.metadata.deletion_timestamp.is_none();
+                match volume_name(&claim).map(|volume| self.volumes.get("", volume).filter(|volume| is_local(volume))) {
+                    None => return self.provision(&claim).await,
+                    Some(Some(volume)) if belongs_to(&volume, &claim) => self.adapt(&claim, &volume).await?,
+                    Some(Some(volume)) if is_undeleted => return self.keep_up(&volume).await,
                     Some(_) => {}
                 }
             }
             Item::Volume(key) => {
-                if let Some(volume) = self.volumes.get_key(key).filter(|volume| plan::is_ours(volume)) {
+                if let Some(volume) = self.volumes.get_key(key).filter(|volume| is_local(volume)) {
                     return self.keep_up(&volume).await;
                 }
             }

@@ -7,10 +7,18 @@ use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use keelson_client::local_volumes::{affinity, path_on};
 use keelson_client::reference;
+use keelson_client::storage::{request, waits_for_consumer};
+use keelson_objects::quantity::Quantity;
 use keelson_objects::storage::directories::{CONFIRMS, CREATE, FINALIZER, NODE, PROVISIONER};
+use keelson_objects::storage::sized::{self, FILE_SYSTEM, Mode, Room, SOURCE, Shape};
 use keelson_objects::storage::{PROVISIONED_BY, SELECTED_NODE};
 
 use crate::objects::meta;
+use crate::objects::storage::quantity;
+use crate::volumes::origins::Origin;
+
+/// An event names at most this many nodes.
+const MAX_LISTED_NODES: usize = 3;
 
 /// Why there is no volume for a claim.
 #[derive(Debug, PartialEq, thiserror::Error)]
@@ -18,6 +26,8 @@ pub enum Rejection {
     /// Another node may do.
     #[error("node {0:?} keeps no volumes: it is not there, or its agent has not said where")]
     Node(String),
+    #[error("node {0:?} cannot keep this volume: {1}")]
+    Unsuited(String, String),
     #[error("{0}")]
     Never(&'static str),
 }
@@ -27,17 +37,52 @@ pub fn name(claim: &PersistentVolumeClaim) -> String {
     format!("pvc-{}", meta::uid(&claim.metadata))
 }
 
-/// The volume for a claim on the node that the scheduler chose for it. `node` finds a node by its name.
+/// Returns the shape of the image that the claim asks for.
+pub fn requested_shape(claim: &PersistentVolumeClaim) -> Shape {
+    let mode = Mode::parse(claim.spec.as_ref().and_then(|spec| spec.volume_mode.as_deref()));
+    Shape { mode, capacity: mode.capacity_for(request(claim).value().max(0).unsigned_abs()) }
+}
+
+/// Returns the capacity in the claim's status.
+pub fn granted(claim: &PersistentVolumeClaim) -> Option<Quantity> {
+    claim.status.as_ref()?.capacity.as_ref()?.get("storage")?.0.parse().ok()
+}
+
+pub fn waits_for_scheduler(claim: &PersistentVolumeClaim, class: &StorageClass) -> bool {
+    waits_for_consumer(class) && meta::annotation(&claim.metadata, SELECTED_NODE).is_none()
+}
+
+fn why_unusable(node: &Node) -> Option<String> {
+    match Room::of(&node.metadata.annotations) {
+        Some(Room::Bytes(_)) => None,
+        Some(Room::Unusable(why)) => Some(why),
+        None => Some("its agent has not reported its room, and may need an upgrade".to_owned()),
+    }
+}
+
+/// Returns what the nodes lack, if there are some and none of them can keep images.
+pub fn why_no_node_is_usable<'a>(nodes: impl Iterator<Item = &'a Node>) -> Option<String> {
+    let reasons = nodes.map(|node| Some(format!("{}: {}", meta::name(&node.metadata), why_unusable(node)?)));
+    let mut reasons: Vec<String> = reasons.collect::<Option<_>>()?;
+    reasons.truncate(MAX_LISTED_NODES);
+    (!reasons.is_empty()).then(|| format!("no node can keep sized volumes: {}", reasons.join("; ")))
+}
+
+/// The volume for a claim on the node that the scheduler chose for it. `node` finds a node by its name, and `origin` is the
+/// verified data source.
 pub fn volume(
     claim: &PersistentVolumeClaim,
     class: &StorageClass,
+    origin: Option<&Origin>,
     node: impl FnOnce(&str) -> Option<std::sync::Arc<Node>>,
 ) -> Result<PersistentVolume, Rejection> {
     let request = claim.spec.clone().unwrap_or_default();
-    if request.volume_mode.as_deref() == Some("Block") {
+    let image = (class.provisioner == sized::PROVISIONER).then(|| requested_shape(claim));
+    let mode = image.map(|image| image.mode);
+    if image.is_none() && request.volume_mode.as_deref() == Some("Block") {
         return Err(Rejection::Never("a directory is no block device: volumeMode has to be Filesystem"));
     }
-    if request.data_source.is_some() || request.data_source_ref.is_some() {
+    if origin.is_none() && (request.data_source.is_some() || request.data_source_ref.is_some()) {
         return Err(Rejection::Never("directories are made empty: there can be no dataSource"));
     }
     // Who selects a volume wants its data, and would take an empty one for it.
@@ -47,11 +92,18 @@ pub fn volume(
     }
     let Some(chosen) = meta::annotation(&claim.metadata, SELECTED_NODE) else {
         let why =
-            "a directory is made where its first pod runs: the class needs volumeBindingMode WaitForFirstConsumer";
+            "a local volume is made where its first pod runs: the class needs volumeBindingMode WaitForFirstConsumer";
         return Err(Rejection::Never(why));
     };
     let node = node(chosen).ok_or_else(|| Rejection::Node(chosen.to_owned()))?;
-    let path = path_on(&node, &name(claim)).ok_or_else(|| Rejection::Node(chosen.to_owned()))?;
+    let path = path_on(&node, &name(claim), mode).ok_or_else(|| Rejection::Node(chosen.to_owned()))?;
+    let elsewhere =
+        origin.filter(|origin| origin.node != chosen).map(|it| format!("its data source is on {}", it.node));
+    if let Some(why) = image.and_then(|_| why_unusable(&node)).or(elsewhere) {
+        return Err(Rejection::Unsuited(chosen.to_owned(), why));
+    }
+    let source = origin.map(|origin| (SOURCE.to_owned(), serde_json::json!(origin.source).to_string()));
+    let capacity = image.map(|image| [("storage".to_owned(), quantity(image.capacity))].into());
     let policy = class.reclaim_policy.clone().unwrap_or_else(|| "Delete".to_owned());
     let name = name(claim);
     // An agent of an earlier release would leave it at `true`, and its successor would then replace lost data by nothing.
@@ -60,7 +112,7 @@ pub fn volume(
         metadata: ObjectMeta {
             labels: Some([(NODE.to_owned(), chosen.to_owned())].into()),
             annotations: Some(
-                [(PROVISIONED_BY.to_owned(), PROVISIONER.to_owned())].into_iter().chain(create).collect(),
+                [(PROVISIONED_BY.to_owned(), PROVISIONER.to_owned())].into_iter().chain(create).chain(source).collect(),
             ),
             finalizers: (policy == "Delete").then(|| vec![FINALIZER.to_owned()]),
             name: Some(name.clone()),
@@ -68,14 +120,17 @@ pub fn volume(
         },
         spec: Some(PersistentVolumeSpec {
             access_modes: request.access_modes,
-            capacity: request.resources.and_then(|resources| resources.requests),
+            capacity: capacity.or(request.resources.and_then(|resources| resources.requests)),
             claim_ref: Some(reference(claim)),
-            local: Some(LocalVolumeSource { fs_type: None, path }),
+            local: Some(LocalVolumeSource {
+                fs_type: (mode == Some(Mode::Filesystem)).then(|| FILE_SYSTEM.to_owned()),
+                path,
+            }),
             node_affinity: Some(affinity(&node)),
             persistent_volume_reclaim_policy: Some(policy),
             storage_class_name: class.metadata.name.clone(),
             volume_attributes_class_name: request.volume_attributes_class_name,
-            volume_mode: Some("Filesystem".to_owned()),
+            volume_mode: request.volume_mode,
             ..Default::default()
         }),
         status: None,
@@ -90,10 +145,6 @@ pub enum Step {
     /// Its claim is gone, and its data is not to stay for good.
     Reclaim,
     Nothing,
-}
-
-pub fn is_ours(volume: &PersistentVolume) -> bool {
-    meta::annotation(&volume.metadata, PROVISIONED_BY) == Some(PROVISIONER)
 }
 
 pub fn upkeep(volume: &PersistentVolume) -> Step {
@@ -137,7 +188,7 @@ mod tests {
         let node =
             json!({"metadata": {"annotations": {FOLDER: "/data"}, "labels": {"kubernetes.io/hostname": "host-a"}}});
         let node: Node = object(node);
-        volume(&claim, &class, |name| (name == "a").then(|| Arc::new(node)))
+        volume(&claim, &class, None, |name| (name == "a").then(|| Arc::new(node)))
     }
 
     #[test]
@@ -154,6 +205,33 @@ mod tests {
         let selecting = json!({"selector": {"matchLabels": {"data": "old"}}});
         for (spec, chosen) in [(json!({}), None), (json!({"volumeMode": "Block"}), Some("a")), (selecting, Some("a"))] {
             assert!(matches!(provisioned(spec, chosen), Err(Rejection::Never(_))));
+        }
+    }
+
+    #[test]
+    fn an_image_needs_a_usable_node_that_has_its_source() {
+        let class = object(json!({"metadata": {"name": "sized"}, "provisioner": sized::PROVISIONER}));
+        for (mode, room, source_node, capacity) in [
+            (Mode::Filesystem, Room::Bytes(0), "a", Some(208 << 20)),
+            (Mode::Block, Room::Bytes(0), "a", Some(1 << 20)),
+            (Mode::Block, Room::Bytes(0), "b", None),
+            (Mode::Block, Room::Unusable("no loop devices".into()), "a", None),
+        ] {
+            let claim = object(json!({"metadata": {"annotations": {SELECTED_NODE: "a"}},
+                "spec": {"volumeMode": mode, "resources": {"requests": {"storage": "1k"}}}}));
+            let node: Node =
+                object(json!({"metadata": {"annotations": {FOLDER: "/data", sized::ROOM: json!(room).to_string()}}}));
+            assert_eq!(why_no_node_is_usable([&node].into_iter()).is_none(), room == Room::Bytes(0));
+            let origin = Origin {
+                source: sized::Source::Volume("v".into()),
+                node: source_node.into(),
+                shape: requested_shape(&claim),
+            };
+            let made = volume(&claim, &class, Some(&origin), |_| Some(Arc::new(node))).ok();
+            assert_eq!(
+                made.as_ref().and_then(keelson_client::local_volumes::shape),
+                capacity.map(|capacity| Shape { mode, capacity })
+            );
         }
     }
 

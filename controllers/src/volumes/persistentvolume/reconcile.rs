@@ -45,11 +45,7 @@ impl Binder {
     }
 
     fn tell<K: Object>(&self, about: &K, notice: &Notice) {
-        let about = reference(about);
-        match notice.is_warning {
-            true => self.events.warning(&about, notice.reason, notice.message.as_str()),
-            false => self.events.normal(&about, notice.reason, notice.message.as_str()),
-        }
+        notice.record(&self.events, &reference(about));
     }
 
     async fn sync_claim(&self, claim: &PersistentVolumeClaim) -> Result<Option<Duration>, Error> {

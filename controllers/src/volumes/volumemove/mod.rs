@@ -10,16 +10,19 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use keelson_client::events::EventRecorder;
 use keelson_client::informer::Informer;
-use keelson_client::local_volumes::{affinity, annotate, node_of, path_on};
+use keelson_client::local_volumes::{affinity, annotate, image_mode, node_of, path_on};
 use keelson_client::storage::claim_of;
 use keelson_client::workqueue::WorkQueue;
 use keelson_client::{Cached as _, Client, DeleteOptions, ObjectKey, Patch, reference};
 use keelson_objects::storage::directories::{CREATE, NODE};
 use keelson_objects::storage::moves::{self, ARRIVAL, Arrival, Failure, MOVE, REQUEST, State};
-use serde_json::{Value, json};
+use serde_json::json;
 
+use super::evictions::{self, is_bound};
+use super::origins::is_being_cloned;
+use super::writes::REPEAT_EVENT;
 use crate::framework::{Context, Entry, Error, Reconciler, entry, follow};
-use crate::objects::storage::{CLAIM, claim_key, claims_of_pod};
+use crate::objects::storage::{CLAIM, claims_of_pod};
 use crate::objects::{Pod, meta, pods};
 use plan::{Situation, Step, Volume};
 
@@ -27,8 +30,6 @@ const WORKERS: usize = 2;
 const POLL: Duration = Duration::from_millis(500);
 /// An eviction that a budget refuses, and a switch to an unknown node, are tried again after this time.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
-/// A refused eviction is reported this seldom, or the rate limit of events would swallow the one about the move's end.
-const REPEAT_EVENT: Duration = Duration::from_secs(1800);
 
 const NAME: &str = "local-volume-move-controller";
 pub const ENTRY: Entry = Entry { name: NAME, prepare: |_| entry::ready(start) };
@@ -68,11 +69,6 @@ struct Mover {
     events: EventRecorder,
 }
 
-/// A released volume keeps the name of its claim, which another claim may have by now.
-fn is_bound(volume: &PersistentVolume) -> bool {
-    volume.status.as_ref().is_some_and(|status| status.phase.as_deref() == Some("Bound"))
-}
-
 fn summarize(volume: &PersistentVolume) -> Option<Volume> {
     let (name, node) = (meta::name(&volume.metadata).to_owned(), node_of(volume)?.to_owned());
     Some(Volume { name, node, state: State::of(&volume.metadata.annotations) })
@@ -89,9 +85,7 @@ impl Mover {
 
     /// Returns `None` if the volume is not a local one.
     fn situation(&self, volume: &PersistentVolume) -> Option<Situation> {
-        let claim = claim_key(volume).filter(|_| is_bound(volume));
-        let mut users = claim.map(|claim| self.pods.by_index(CLAIM, &claim)).unwrap_or_default();
-        users.retain(|pod| pods::is_active(pod));
+        let users = evictions::users(&self.pods, volume);
         let others = users
             .iter()
             .flat_map(|pod| self.volumes_of(pod))
@@ -109,20 +103,11 @@ impl Mover {
         })
     }
 
-    async fn evict(&self, pod: &Pod) -> Result<Value, keelson_client::Error> {
-        let name = meta::name(&pod.metadata);
-        let eviction = json!({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": name},
-            "deleteOptions": {"preconditions": {"uid": pod.metadata.uid}}});
-        self.client
-            .namespaced::<Pod>(meta::namespace(&pod.metadata))
-            .create_subresource(name, "eviction", &eviction)
-            .await
-    }
-
     /// Points the volume to the node `to`. Returns false if the cluster has no such node.
     async fn switch(&self, volume: &PersistentVolume, to: &str, arrival: Arrival) -> Result<bool, Error> {
-        let name = meta::name(&volume.metadata);
-        let Some((path, node)) = self.nodes.get("", to).and_then(|node| Some((path_on(&node, name)?, node))) else {
+        let (name, image) = (meta::name(&volume.metadata), image_mode(volume));
+        let Some((path, node)) = self.nodes.get("", to).and_then(|node| Some((path_on(&node, name, image)?, node)))
+        else {
             return Ok(false);
         };
         let mut annotations = moves::ended(None);
@@ -147,6 +132,8 @@ impl Reconciler for Mover {
         match situation.next_step(now) {
             Step::Nothing => {}
             Step::Wait => return Ok(Some(POLL)),
+            // A clone can only be made on the node that has its source.
+            Step::Stop(_) if is_being_cloned(&self.volumes, &key.name) => return Ok(Some(POLL)),
             Step::Stop(stopping) => drop(annotate(&self.client, &volume, json!({MOVE: stopping})).await?),
             Step::Return(node) => drop(annotate(&self.client, &volume, json!({REQUEST: node})).await?),
             Step::Evict(indexes) => {
@@ -154,9 +141,9 @@ impl Reconciler for Mover {
                     situation.volume.state.current.as_ref().and_then(|current| current.stopping_since).unwrap_or(now);
                 let is_event_due = now.abs_diff(since) % REPEAT_EVENT.as_secs() <= RETRY_DELAY.as_secs();
                 for pod in indexes.into_iter().map(|index| &situation.pods[index]) {
-                    let Err(error) = self.evict(pod).await else { continue };
-                    if is_event_due && !error.is_not_found() && !error.is_conflict() {
-                        let message = format!("pod {}: {error}", meta::name(&pod.metadata));
+                    if let Err(message) = evictions::evict(&self.client, pod).await
+                        && is_event_due
+                    {
                         self.events.warning(&subject, "VolumeMoveWaits", message);
                     }
                 }

@@ -12,6 +12,7 @@ mod uses;
 
 use std::sync::Arc;
 
+use keelson_objects::storage::snapshots;
 use keelson_objects::virtual_ips::{POOLS_NAME, POOLS_NAMESPACE};
 
 use super::{Attributes, Decision, Rule, components::with_discovery, policy};
@@ -81,6 +82,9 @@ impl NodeAuthorizer {
                 self.permit_read(request, node, Use::ResourceClaim)
             }
             ("resource.k8s.io", "resourceslices") => permit_slices(request, info.field_selector, node),
+            (snapshots::GROUP, "volumesnapshotcontents") => {
+                self.permit_snapshot_content(request, info.label_selector, node)
+            }
             ("storage.k8s.io", "csinodes") => storage::permit_csi_node(request, node),
             ("storage.k8s.io", "volumeattachments") => self.permit_attachment(request, node),
             _ if self.rules.iter().any(|rule| rule.allows(request)) => Ok(()),

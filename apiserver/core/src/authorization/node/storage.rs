@@ -55,9 +55,31 @@ impl NodeAuthorizer {
             "get" if self.is_claimed_on(request, node, &volume) => Ok(()),
             "get" if moves::State::of_value(&volume).current.is_some_and(|current| current.to == node) => Ok(()),
             "get" => Err(no_relationship_message(node)),
-            "list" | "watch" if selects_directories_of(label_selector, node) => Ok(()),
+            "list" | "watch" if selects_storage_of(label_selector, node) => Ok(()),
             "list" | "watch" => Err(format!("can only list/watch volumes with the label {}={node}", directories::NODE)),
             _ => Err("can only patch volumes that are directories of the node".to_owned()),
+        }
+    }
+
+    /// Allows a node to read and patch the VolumeSnapshotContents on its own disk. NodeRestriction limits the patch.
+    pub(super) fn permit_snapshot_content(
+        &self,
+        request: &Attributes<'_>,
+        label_selector: &str,
+        node: &str,
+    ) -> Permission {
+        match (request.verb, request.subresource) {
+            ("list" | "watch", "") if selects_storage_of(label_selector, node) => Ok(()),
+            ("get" | "patch", "" | "status") => {
+                let content = self.cache.get_custom(request.group, request.resource, request.name);
+                let is_own = |content: Value| meta::label(&content, directories::NODE) == Some(node);
+                // The agent must get 404 for a content that is gone.
+                match content.is_none_or(|entry| entry.value().is_ok_and(is_own)) {
+                    true => Ok(()),
+                    false => Err(no_relationship_message(node)),
+                }
+            }
+            _ => Err(format!("can only read and patch contents with the label {}={node}", directories::NODE)),
         }
     }
 
@@ -83,8 +105,8 @@ impl NodeAuthorizer {
     }
 }
 
-/// Returns true if the label selector matches only the local directory volumes of `node`.
-fn selects_directories_of(label_selector: &str, node: &str) -> bool {
+/// Returns true if the label selector matches only the local volumes or snapshots of `node`.
+fn selects_storage_of(label_selector: &str, node: &str) -> bool {
     use label::Operator::{DoubleEquals, Equals, In};
     let is_own = |requirement: &label::Requirement| {
         requirement.key() == directories::NODE

@@ -84,11 +84,13 @@ const EDIT: &[Permission] = &[
     allow(&["coordination.k8s.io"], &["leases"], READ),
     allow(&["coordination.k8s.io"], &["leases"], WRITE),
     allow(&["resource.k8s.io"], &["resourceclaims", "resourceclaimtemplates"], WRITE),
+    allow(&["snapshot.storage.k8s.io"], &["volumesnapshots"], WRITE),
 ];
 
 /// The read-only rules of `view`.
 const VIEW: &[Permission] = &[
     allow(&["resource.k8s.io"], &["resourceclaims", "resourceclaims/status", "resourceclaimtemplates"], READ),
+    allow(&["snapshot.storage.k8s.io"], &["volumesnapshots"], READ),
     allow(
         &[""],
         &[

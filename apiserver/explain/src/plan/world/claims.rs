@@ -7,7 +7,7 @@ use apiserver_validation::storage::{class, is_default_class};
 use keelson_objects::meta;
 use keelson_objects::selector::label::Selector;
 use keelson_objects::status::StatusError;
-use keelson_objects::storage::{BIND_COMPLETED, directories};
+use keelson_objects::storage::{BIND_COMPLETED, directories, sized};
 use serde_json::{Value, json};
 
 use super::World;
@@ -130,21 +130,25 @@ fn suits(volume: &Value, claim: &Value) -> bool {
 /// Where no volume exists for the claim.
 fn by_class(claim: &Value, class: &Value) -> Provision {
     let (spec, this) = (claim.sub("spec"), Ref::of(class));
+    let has_source = spec.present("dataSource") || spec.present("dataSourceRef");
     let why = match class.text("provisioner") {
         "kubernetes.io/no-provisioner" => "provisions nothing, and no PersistentVolume suits it",
         directories::PROVISIONER if spec.text("volumeMode") == "Block" => {
             "provisions directories, and no block devices"
         }
-        directories::PROVISIONER if spec.present("dataSource") || spec.present("dataSourceRef") => {
-            "provisions empty directories, and takes no dataSource"
-        }
-        directories::PROVISIONER
+        directories::PROVISIONER if has_source => "provisions empty directories, and takes no dataSource",
+        directories::PROVISIONER | sized::PROVISIONER
             if ["matchLabels", "matchExpressions"].iter().any(|it| spec.sub("selector").present(it)) =>
         {
             "provisions nothing for a claim with a selector, and no PersistentVolume suits it"
         }
-        directories::PROVISIONER if !waits_for_a_pod(class) => "needs the volumeBindingMode WaitForFirstConsumer",
-        directories::PROVISIONER => return Provision::Certain,
+        directories::PROVISIONER | sized::PROVISIONER if !waits_for_a_pod(class) => {
+            "needs the volumeBindingMode WaitForFirstConsumer"
+        }
+        sized::PROVISIONER if has_source => {
+            return Provision::Unknown("whether its data source can be copied".to_owned());
+        }
+        directories::PROVISIONER | sized::PROVISIONER => return Provision::Certain,
         _ => return Provision::Unknown(format!("whether the provisioner of {this} gives it a volume")),
     };
     Provision::Never(format!("{this} {why}"))

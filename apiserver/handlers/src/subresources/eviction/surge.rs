@@ -2,7 +2,7 @@
 
 use jiff::Timestamp;
 use keelson_objects::status::StatusError;
-use keelson_objects::storage::moves;
+use keelson_objects::storage::{moves, sized};
 use keelson_objects::surge::{ANNOTATION, CONDITION, LIFETIME, remaining};
 use keelson_objects::{meta, time};
 use serde_json::{Value, json};
@@ -44,13 +44,13 @@ pub fn decide(cluster: &Cluster, pod: &Value, is_requested: bool) -> Surge {
     }
     for volume in pod.sub("spec").items("volumes") {
         let name = volume.sub("persistentVolumeClaim").text("claimName");
-        let is_moving = |claim: &Value| {
+        let holds_pods = |claim: &Value| {
             let volume = cluster.cached("", "persistentvolumes", "", claim.sub("spec").text("volumeName"));
-            volume
-                .and_then(|volume| volume.value().ok())
-                .is_some_and(|volume| moves::State::of_value(&volume).holds_pods())
+            volume.and_then(|volume| volume.value().ok()).is_some_and(|volume| {
+                moves::State::of_value(&volume).holds_pods() || sized::State::of_value(&volume).operation.is_some()
+            })
         };
-        if find("", "persistentvolumeclaims", name).is_some_and(|claim| !is_shared(&claim) || is_moving(&claim)) {
+        if find("", "persistentvolumeclaims", name).is_some_and(|claim| !is_shared(&claim) || holds_pods(&claim)) {
             return Surge::Impossible(format!("only one node can mount its PersistentVolumeClaim {name}"));
         }
     }

@@ -1,0 +1,130 @@
+//! Creates the PersistentVolume for a claim that has none.
+
+use std::time::Duration;
+
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use k8s_openapi::api::storage::v1::StorageClass;
+use keelson_client::reference;
+use keelson_formats::durations;
+use keelson_objects::storage::kept::{self, KEEP_DELETED, OWNER};
+use keelson_objects::storage::sized::{self, SOURCE_NODE};
+use keelson_objects::storage::{PROVISIONER as ASKED, SELECTED_NODE, directories};
+use serde_json::json;
+
+use super::plan::{self, Rejection};
+use super::{Provisioner, keeping};
+use crate::framework::Error;
+use crate::objects::meta;
+use crate::objects::storage::bound_volume;
+use crate::volumes::origins::{DataSource, Origin, is_created, is_moving};
+use crate::volumes::writes::Write;
+
+const FAILED: &str = "ProvisioningFailed";
+/// A claim that waits for an image is polled, because snapshots have no shared cache. The interval grows with the claim's age.
+const MIN_POLL: Duration = Duration::from_secs(1);
+const MAX_POLL: Duration = Duration::from_secs(10);
+
+fn failure(class: &StorageClass, why: &str) -> String {
+    format!("failed to provision volume with StorageClass {:?}: {why}", meta::name(&class.metadata))
+}
+
+impl Provisioner {
+    /// Returns when the claim has to be checked again.
+    pub(super) async fn provision(&self, claim: &PersistentVolumeClaim) -> Result<Option<Duration>, Error> {
+        let is_waiting =
+            claim.metadata.deletion_timestamp.is_none() && self.volumes.get("", &plan::name(claim)).is_none();
+        let Some(class) = self.class_of(claim).filter(|_| is_waiting) else { return Ok(None) };
+        match class.provisioner.as_str() {
+            directories::PROVISIONER => self.create(claim, &class, None).await.map(|()| None),
+            sized::PROVISIONER => {
+                self.provision_image(claim, &class).await?;
+                let age = Timestamp::now().duration_since(meta::created(&claim.metadata)).unsigned_abs();
+                Ok(Some((age / 10).clamp(MIN_POLL, MAX_POLL)))
+            }
+            _ => Ok(None),
+        }
+    }
+
+    async fn provision_image(&self, claim: &PersistentVolumeClaim, class: &StorageClass) -> Result<(), Error> {
+        let warning = |why: String| Write::warn(claim, FAILED, failure(class, &why));
+        let unusable = plan::why_no_node_is_usable(self.nodes.store().values().map(|node| &**node));
+        if let Some(why) = unusable {
+            self.writer.apply(warning(why)).await?;
+        }
+        // A tenant can write the annotation too, so it is only ever a hint for the scheduler.
+        let origin = self.find_origin(claim).await?;
+        let node = origin.as_ref().and_then(|origin| Some(origin.as_ref().ok()?.node.as_str()));
+        if meta::annotation(&claim.metadata, SOURCE_NODE) != node {
+            return Ok(self
+                .writer
+                .apply(Write::annotate(claim, json!({SOURCE_NODE: node, SELECTED_NODE: null})))
+                .await?);
+        }
+        match origin.transpose() {
+            Err(why) => Ok(self.writer.apply(warning(why)).await?),
+            Ok(_) if plan::waits_for_scheduler(claim, class) => Ok(()),
+            Ok(origin) => self.create(claim, class, origin.as_ref()).await,
+        }
+    }
+
+    /// Returns `None` if the claim has no data source.
+    async fn find_origin(&self, claim: &PersistentVolumeClaim) -> Result<Option<Result<Origin, String>>, Error> {
+        let namespace = meta::namespace(&claim.metadata);
+        let origin = match DataSource::of(claim) {
+            None => return Ok(None),
+            Some(DataSource::Snapshot(name)) => Origin::read_snapshot(&self.client, namespace, name).await?,
+            Some(DataSource::Claim(name)) => {
+                match self.claims.get(namespace, name).and_then(|source| bound_volume(&self.volumes, &source)) {
+                    Some(volume) if !is_created(&volume) || is_moving(&volume) => {
+                        Err(format!("the volume of the claim {name:?} is still being created or moved"))
+                    }
+                    volume => Origin::of_claim(name, volume.as_deref()),
+                }
+            }
+            Some(DataSource::Unsupported) => {
+                Err("the data source must be a VolumeSnapshot or a PersistentVolumeClaim of the same namespace"
+                    .to_owned())
+            }
+        };
+        Ok(Some(origin.and_then(|origin| origin.fitting(plan::requested_shape(claim)))))
+    }
+
+    async fn create(
+        &self,
+        claim: &PersistentVolumeClaim,
+        class: &StorageClass,
+        origin: Option<&Origin>,
+    ) -> Result<(), Error> {
+        // The PersistentVolume controller asks only when no existing volume suits the claim.
+        if meta::annotation(&claim.metadata, ASKED) != Some(&class.provisioner) {
+            return Ok(());
+        }
+        let about = reference(claim);
+        let mut volume = match plan::volume(claim, class, origin, |node| self.nodes.get("", node)) {
+            Ok(volume) => volume,
+            Err(rejection) => {
+                self.events.warning(&about, FAILED, failure(class, &rejection.to_string()));
+                if !matches!(rejection, Rejection::Never(_)) {
+                    // The scheduler chooses anew.
+                    self.writer.apply(Write::annotate(claim, json!({SELECTED_NODE: null}))).await?;
+                }
+                return Ok(());
+            }
+        };
+        if let Some(period) = keeping::period(claim, class) {
+            let owner = kept::owner(meta::uid(&self.namespace_of(claim).await?.metadata));
+            let annotations = volume.metadata.annotations.get_or_insert_default();
+            annotations.extend([(KEEP_DELETED.to_owned(), durations::text(period)), (OWNER.to_owned(), owner)]);
+        }
+        match self.client.all::<PersistentVolume>().create(&volume).await {
+            Err(error) if error.is_already_exists() => Ok(()),
+            Err(error) => Err(error.into()),
+            Ok(volume) => {
+                let message = format!("Successfully provisioned volume {}", meta::name(&volume.metadata));
+                self.events.normal(&about, "ProvisioningSucceeded", message);
+                Ok(())
+            }
+        }
+    }
+}

@@ -1,0 +1,180 @@
+//! Decides how an operation begins and ends. Pure. The writes must be applied in their order.
+
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
+use keelson_client::Cached as _;
+use keelson_client::local_volumes::path_on;
+use keelson_objects::storage::sized::{
+    Action, FILE_SYSTEM, Mode, OPERATION, OPERATION_FAILURE, Operation, ROLL_BACK_TO, Source, State,
+};
+use serde_json::json;
+use sha2::{Digest as _, Sha256};
+
+use crate::objects::meta;
+use crate::objects::storage::{Notice, quantity};
+use crate::volumes::origins::{Origin, is_moving};
+use crate::volumes::writes::{Verb, Write};
+
+/// Turns the claim's request into an operation of its volume, or rejects it.
+pub fn begin_rollback(
+    claim: &PersistentVolumeClaim,
+    volume: Option<&PersistentVolume>,
+    snapshot: Result<Origin, String>,
+) -> Vec<Write> {
+    let is_busy = volume.is_some_and(|volume| State::of(&volume.metadata.annotations).operation.is_some());
+    let Some(prefix) = id_prefix(claim).filter(|_| !is_busy) else { return Vec::new() };
+    match validate_rollback(claim, volume, snapshot) {
+        Ok(action) => {
+            let operation = Operation { id: format!("{prefix}{}", claim.resource_version()), action };
+            Vec::from_iter(volume.map(|volume| Write::annotate(volume, json!({OPERATION: operation}))))
+        }
+        Err(why) => end_request(claim, Some(&why)),
+    }
+}
+
+fn validate_rollback(
+    claim: &PersistentVolumeClaim,
+    volume: Option<&PersistentVolume>,
+    snapshot: Result<Origin, String>,
+) -> Result<Action, String> {
+    let image = Origin::of_claim(meta::name(&claim.metadata), volume)?;
+    let Origin { source: Source::Snapshot(snapshot), node, .. } = snapshot?.fitting(image.shape)? else {
+        return Err("the source is not a snapshot".to_owned());
+    };
+    if volume.is_some_and(is_moving) {
+        return Err("the volume is being moved".to_owned());
+    }
+    if node != image.node {
+        return Err(format!(
+            "the snapshot is on the node {node}, and the volume on {}: move the volume back first",
+            image.node
+        ));
+    }
+    Ok(Action::RollBack { snapshot })
+}
+
+/// Returns how the ID of the rollback that the claim asks for begins. It has a hash of the snapshot's name, so that a request for
+/// another snapshot does not count as fulfilled by this one.
+fn id_prefix(claim: &PersistentVolumeClaim) -> Option<String> {
+    let hash = Sha256::digest(meta::annotation(&claim.metadata, ROLL_BACK_TO)?);
+    Some(format!("{}-{:08x}-", claim.uid(), u32::from_be_bytes([hash[0], hash[1], hash[2], hash[3]])))
+}
+
+fn end_request(claim: &PersistentVolumeClaim, failure: Option<&str>) -> Vec<Write> {
+    let snapshot = meta::annotation(&claim.metadata, ROLL_BACK_TO).unwrap_or_default();
+    let notice = match failure {
+        None => Notice::normal("RolledBack", format!("The volume was rolled back to the snapshot {snapshot}")),
+        Some(why) => Notice::warning("RollbackFailed", format!("The volume was not rolled back: {why}")),
+    };
+    vec![
+        Write::annotate(claim, json!({ROLL_BACK_TO: null, OPERATION_FAILURE: failure})),
+        Write::new(claim, Verb::Event(notice)),
+    ]
+}
+
+/// Returns the writes that end the volume's operation, or `None` while that goes on.
+pub fn end(
+    volume: &PersistentVolume,
+    claim: Option<&PersistentVolumeClaim>,
+    node: Option<&Node>,
+) -> Option<Vec<Write>> {
+    let state = State::of(&volume.metadata.annotations);
+    let Some(Operation { id, action }) = &state.operation else { return Some(Vec::new()) };
+    let removal = Write::annotate(volume, json!({OPERATION: null}));
+    let Action::Convert { class, capacity } = action else {
+        let asking = claim.filter(|claim| id_prefix(claim).is_some_and(|prefix| id.starts_with(&prefix)));
+        let Some(claim) = asking else { return Some(vec![removal]) };
+        // The request goes first. If it outlived the operation, it would begin a second one.
+        return Some(end_request(claim, state.outcome()?.failure.as_deref()).into_iter().chain([removal]).collect());
+    };
+    let event = |notice| claim.map(|claim| Write::new(claim, Verb::Event(notice)));
+    if let Some(why) = &state.outcome()?.failure {
+        let failure = claim.map(|claim| Write::annotate(claim, json!({OPERATION_FAILURE: why})));
+        let notice = Notice::warning("ConversionFailed", format!("The volume stays a directory: {why}"));
+        return Some(failure.into_iter().chain([removal]).chain(event(notice)).collect());
+    }
+    let path = path_on(node?, meta::name(&volume.metadata), Some(Mode::Filesystem))?;
+    let spec = json!({"local": {"path": path, "fsType": FILE_SYSTEM}, "storageClassName": class,
+        "capacity": {"storage": quantity(*capacity)}});
+    let commit = Write::patch(volume, json!({"metadata": {"annotations": {OPERATION: null}}, "spec": spec}));
+    let notice = Notice::normal("Converted", format!("The volume now has the class {class}"));
+    Some([commit].into_iter().chain(event(notice)).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use keelson_objects::storage::sized::{REPORT, Shape, is_image};
+    use keelson_objects::storage::{directories, moves};
+
+    use super::*;
+    use crate::objects::fixtures::object;
+    use crate::volumes::fixtures::Cluster;
+
+    /// Returns only the first write, as if the controller crashed after each.
+    fn plan(cluster: &Cluster) -> Vec<Write> {
+        let (claim, volume) = (object(cluster.get("data")), object(cluster.get("pv-data")));
+        let node = object(json!({"metadata": {"annotations": {directories::FOLDER: "/data"}}}));
+        let source = Source::Snapshot(cluster.annotation("data", ROLL_BACK_TO).unwrap_or_default().to_owned());
+        let origin = Origin { source, node: "a".into(), shape: Shape { mode: Mode::Filesystem, capacity: 1 << 30 } };
+        let ending = end(&volume, Some(&claim), Some(&node)).unwrap_or_default();
+        begin_rollback(&claim, Some(&volume), Ok(origin)).into_iter().chain(ending).take(1).collect()
+    }
+
+    fn request(cluster: &mut Cluster, snapshot: Option<&str>) -> Option<Operation> {
+        cluster.annotate("data", json!({ROLL_BACK_TO: snapshot}));
+        cluster.settle(plan);
+        State::of_value(&cluster.get("pv-data")).operation
+    }
+
+    #[test]
+    fn a_rollback_ends_once_with_its_outcome() {
+        for failure in [None, Some("no room")] {
+            let mut cluster = Cluster::with_claims(&["data"]);
+            let id = request(&mut cluster, Some("s")).expect("an operation").id;
+            cluster.annotate("pv-data", json!({REPORT: {"outcome": {"id": id, "failure": failure}}}));
+            cluster.settle(plan);
+            assert_eq!([cluster.annotation("data", ROLL_BACK_TO), cluster.annotation("pv-data", OPERATION)], [None; 2]);
+            assert_eq!(cluster.annotation("data", OPERATION_FAILURE), failure);
+        }
+    }
+
+    #[test]
+    fn a_request_can_be_changed_and_cancelled() {
+        let mut cluster = Cluster::with_claims(&["data"]);
+        for snapshot in [Some("s"), Some("t"), None] {
+            let expected = snapshot.map(|name| Action::RollBack { snapshot: name.to_owned() });
+            assert_eq!(request(&mut cluster, snapshot).map(|operation| operation.action), expected);
+        }
+    }
+
+    #[test]
+    fn a_rollback_that_cannot_happen_is_rejected() {
+        for (change, expected) in [
+            (json!({"metadata": {"labels": {directories::NODE: "b"}}}), "move the volume back"),
+            (json!({"metadata": {"annotations": {moves::REQUEST: "b"}}}), "being moved"),
+            (json!({"spec": {"volumeMode": "Block"}}), "volumeMode"),
+            (json!({"spec": {"local": {"fsType": null}}}), "keelson volume convert"),
+        ] {
+            let mut cluster = Cluster::with_claims(&["data"]);
+            cluster.patch("pv-data", change);
+            assert_eq!(request(&mut cluster, Some("s")), None);
+            assert!(
+                cluster.annotation("data", OPERATION_FAILURE).is_some_and(|why| why.contains(expected)),
+                "{expected}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_conversion_is_committed_only_after_its_own_outcome() {
+        let mut cluster = Cluster::with_claims(&["data"]);
+        cluster.patch("pv-data", json!({"spec": {"local": {"fsType": null}}}));
+        let operation =
+            Operation { id: "1".into(), action: Action::Convert { class: "sized".into(), capacity: 2 << 30 } };
+        for (id, is_committed) in [("0", false), ("1", true)] {
+            cluster.annotate("pv-data", json!({OPERATION: operation, REPORT: {"outcome": {"id": id}}}));
+            cluster.settle(plan);
+            assert_eq!(is_image(&cluster.get("pv-data")), is_committed);
+        }
+        assert_eq!(cluster.get("pv-data")["spec"]["capacity"]["storage"], "2Gi");
+    }
+}

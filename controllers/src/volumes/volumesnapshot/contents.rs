@@ -1,0 +1,57 @@
+//! Assigns each VolumeSnapshotContent to the agent that has its data, and lets deleted ones go. Pure.
+
+use keelson_client::local_volumes::node_of;
+use keelson_client::snapshots::VolumeSnapshotContent;
+use keelson_objects::storage::directories::NODE;
+use keelson_objects::storage::snapshots::{FINALIZER, GIVEN_UP, SCHEDULED, parse_handle};
+use serde_json::json;
+
+use super::view::{View, finalizers, has_finalizer, is_scheduled};
+use crate::objects::meta;
+use crate::volumes::writes::{Verb, Write};
+
+/// Upstream's controller adds this to every content, and leaves its removal to the driver.
+pub const UPSTREAM_FINALIZER: &str = "snapshot.storage.kubernetes.io/volumesnapshotcontent-bound-protection";
+
+pub fn plan(view: &View) -> Vec<Write> {
+    let next_write = |content: &VolumeSnapshotContent| match content.metadata.deletion_timestamp {
+        Some(_) => finalize(view, content),
+        None => assign(view, content).or_else(|| unschedule(view, content)),
+    };
+    view.contents.values().filter_map(|content| next_write(content)).collect()
+}
+
+fn finalize(view: &View, content: &VolumeSnapshotContent) -> Option<Write> {
+    let metadata = &content.metadata;
+    let has_agent = meta::label(metadata, NODE).is_some_and(|node| view.nodes.contains_key(node));
+    let next = [FINALIZER, UPSTREAM_FINALIZER].into_iter().find(|finalizer| has_finalizer(metadata, finalizer))?;
+    (next != FINALIZER || !has_agent)
+        .then(|| Write::patch(content, json!({"metadata": {"finalizers": finalizers(metadata, next, false)}})))
+}
+
+fn assign(view: &View, content: &VolumeSnapshotContent) -> Option<Write> {
+    let VolumeSnapshotContent { metadata, spec, status, .. } = content;
+    let node = match spec.source.snapshot_handle.as_deref().map(parse_handle) {
+        Some(Some((node, _))) => node,
+        Some(None) => {
+            let error =
+                json!({"message": "the snapshotHandle must have the form NODE/ID", "time": meta::time(view.now)});
+            return status.error.is_none().then(|| Write::new(content, Verb::Status(json!({"error": error}))));
+        }
+        // A snapshot that has been taken stays on its node when the volume moves.
+        None if status.snapshot_handle.is_some() => return None,
+        None => node_of(view.volumes.get(spec.source.volume_handle.as_ref()?)?)?,
+    };
+    (meta::label(metadata, NODE) != Some(node) || !has_finalizer(metadata, FINALIZER)).then(|| {
+        let metadata = json!({"labels": {NODE: node}, "finalizers": finalizers(metadata, FINALIZER, true)});
+        Write::patch(content, json!({"metadata": metadata}))
+    })
+}
+
+/// A user keeps a scheduled snapshot for good by removing its label. The agent goes by the content's label.
+fn unschedule(view: &View, content: &VolumeSnapshotContent) -> Option<Write> {
+    let snapshot = view.snapshots.get(content.spec.volume_snapshot_ref.name.as_ref()?)?;
+    (is_scheduled(&content.metadata) && !is_scheduled(&snapshot.metadata)).then(|| {
+        Write::patch(content, json!({"metadata": {"labels": {SCHEDULED: null}, "annotations": {GIVEN_UP: null}}}))
+    })
+}
