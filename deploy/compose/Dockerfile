@@ -6,7 +6,7 @@ RUN dpkg-deb --extract /tmp/keelson_*.deb /package
 
 FROM debian:bookworm-slim
 RUN apt-get update \
- && apt-get install --yes --no-install-recommends containerd runc nftables ca-certificates iproute2 procps \
+ && apt-get install --yes --no-install-recommends containerd runc nftables xfsprogs ca-certificates iproute2 procps \
  && rm -rf /var/lib/apt/lists/*
 COPY --from=package /package/usr /usr
 COPY machine /usr/local/bin/machine

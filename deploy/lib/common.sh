@@ -41,7 +41,7 @@ install_programs() {
 
 # What building Keelson takes, and running it.
 install_basics() {
-    install_programs containerd:containerd runc:runc nft:nftables cc:gcc make:make
+    install_programs containerd:containerd runc:runc nft:nftables mkfs.xfs:xfsprogs cc:gcc make:make
     # Linking needs the C library's headers beside the compiler.
     [ -e /usr/include/stdio.h ] || install_packages libc6-dev
     find_rust

@@ -17,6 +17,7 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::api::storage::v1::{CSIDriver, CSINode, CSIStorageCapacity, StorageClass};
 use keelson_client::informer::Informer;
 use keelson_client::{Error, ObjectKey};
+use keelson_objects::storage::sized::Room;
 use keelson_process::BoxError;
 use keelson_process::supervision::Actor;
 use tokio::sync::{Notify, mpsc, watch};
@@ -209,6 +210,8 @@ impl Scheduler {
                 let known = self.cluster.node(&key.name).and_then(|known| known.node.as_ref());
                 let is_annotated = !self.extenders.is_empty()
                     && known.is_some_and(|known| known.metadata.annotations != node.metadata.annotations);
+                changes.volumes |= known.and_then(|known| Room::of(&known.metadata.annotations))
+                    != Room::of(&node.metadata.annotations);
                 if self.cluster.set_node(node) == NodeChange::Relevant || is_annotated {
                     changes.nodes.insert(key.name.to_string());
                     changes.elsewhere = true;
@@ -275,6 +278,7 @@ impl Scheduler {
     /// Wakes the pods that these changes, and those of pods on nodes, may help.
     fn release(&mut self, mut changes: Changes) {
         changes.pods.extend(self.cluster.take_pod_changes());
+        changes.volumes |= std::mem::take(&mut self.cluster.storage.has_freed_room);
         if !changes.is_empty() {
             self.line.is_outdated = true;
             let cluster = &self.cluster;

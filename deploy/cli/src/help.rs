@@ -54,7 +54,7 @@ const GROUPS: [(&str, &[(&str, &str)]); 7] = [
             ("backup", "Back up the cluster and its volumes"),
             ("restore", "Restore a cluster, a namespace, a claim or files"),
             ("volumes", "Show each claim's node, use and last backup"),
-            ("volume", "Move a volume to another node"),
+            ("volume", "Move, snapshot, roll back or convert a volume"),
             ("store", "Maintain and recover the Raft store"),
         ],
     ),

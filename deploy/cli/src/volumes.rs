@@ -9,6 +9,7 @@ use keelson_objects::meta;
 use keelson_objects::storage::backups::{LAST_BACKUP, RESTORING};
 use keelson_objects::storage::directories::NODE;
 use keelson_objects::storage::moves::REQUEST;
+use keelson_objects::storage::sized::{self, Action};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -33,6 +34,7 @@ pub(crate) struct Claim {
     pub namespace: String,
     pub name: String,
     status: String,
+    storage_class: Option<String>,
     volume: Option<String>,
     requested: Option<String>,
     node: Option<String>,
@@ -70,18 +72,12 @@ pub(crate) async fn claims(remote: &Remote, namespace: &str) -> Result<Vec<Claim
     let mut nodes = BTreeSet::new();
     for claim in &listed.items {
         let volume = volumes.get(meta::uid(claim)).copied().unwrap_or(&Value::Null);
-        let is_restoring = meta::annotation(volume, RESTORING).is_some();
         nodes.extend(meta::label(volume, NODE));
         claims.push(Claim {
             namespace: meta::namespace(claim).to_owned(),
             name: meta::name(claim).to_owned(),
-            status: if is_restoring {
-                "Restoring".to_owned()
-            } else if meta::annotation(volume, REQUEST).is_some() {
-                "Moving".to_owned()
-            } else {
-                text(&claim["status"]["phase"]).unwrap_or_default()
-            },
+            status: status(claim, volume).to_owned(),
+            storage_class: text(&claim["spec"]["storageClassName"]),
             volume: text(&claim["spec"]["volumeName"]),
             requested: text(&claim["spec"]["resources"]["requests"]["storage"]),
             node: meta::label(volume, NODE).map(str::to_owned),
@@ -90,10 +86,7 @@ pub(crate) async fn claims(remote: &Remote, namespace: &str) -> Result<Vec<Claim
             is_volume_known: !volume.is_null(),
         });
     }
-    let measure = async |node: &str| {
-        let path = format!("/api/v1/nodes/{node}/proxy/stats/volumes");
-        (node.to_owned(), in_time("ask a node", NODE_TIMEOUT, remote.get(&path)).await.unwrap_or_default())
-    };
+    let measure = async |node: &str| (node.to_owned(), used_bytes(remote, node).await);
     let used: HashMap<String, HashMap<String, u64>> =
         futures::stream::iter(nodes).map(&measure).buffer_unordered(PARALLEL_NODES).collect().await;
     for claim in &mut claims {
@@ -102,13 +95,33 @@ pub(crate) async fn claims(remote: &Remote, namespace: &str) -> Result<Vec<Claim
     Ok(claims)
 }
 
+/// Returns what is being done to the claim's volume, or else the claim's phase.
+fn status<'a>(claim: &'a Value, volume: &Value) -> &'a str {
+    let image = sized::State::of_value(volume);
+    match image.operation.map(|operation| operation.action) {
+        _ if meta::annotation(volume, RESTORING).is_some() => "Restoring",
+        Some(Action::RollBack { .. }) => "RollingBack",
+        Some(Action::Convert { .. }) => "Converting",
+        None if meta::annotation(volume, REQUEST).is_some() => "Moving",
+        None if image.grow_to > image.report.grown => "Resizing",
+        None => claim["status"]["phase"].as_str().unwrap_or_default(),
+    }
+}
+
+/// Returns the bytes in each of a node's volumes by its name, and nothing if the node does not respond.
+pub async fn used_bytes(remote: &Remote, node: &str) -> HashMap<String, u64> {
+    let path = format!("/api/v1/nodes/{node}/proxy/stats/volumes");
+    in_time("ask a node", NODE_TIMEOUT, remote.get(&path)).await.unwrap_or_default()
+}
+
 pub async fn volumes(common: &remote::Options) -> Result<()> {
     let claims = claims(&Remote::connect(common).await?, common.namespace.as_deref().unwrap_or_default()).await?;
     let row = |claim: Claim| {
         let [node, used, last_backup] = claim.cells();
-        [claim.namespace, claim.name, claim.status, node, used, claim.requested.unwrap_or_default(), last_backup]
+        let class = claim.storage_class.unwrap_or(UNKNOWN.to_owned());
+        [claim.namespace, claim.name, claim.status, node, used, claim.requested.unwrap_or_default(), last_backup, class]
     };
-    let heading = ["NAMESPACE", "CLAIM", "STATUS", "NODE", "USED", "REQUESTED", "LAST BACKUP"];
+    let heading = ["NAMESPACE", "CLAIM", "STATUS", "NODE", "USED", "REQUESTED", "LAST BACKUP", "CLASS"];
     match common.output {
         Format::Json => output::json(&json!({ "claims": claims })),
         Format::Text => output::lines(output::table(heading, claims.into_iter().map(row))),

@@ -105,7 +105,7 @@ enum Action {
     Undelete(With<Target, history::UndeleteOptions>),
     Revert(With<Target, history::RevertOptions>),
     Volumes(With<Target, volumes::Options>),
-    /// Move a claim's local volume to another node
+    /// Move a claim's local volume to another node, take a snapshot of it, roll it back, or convert it to the class sized
     Volume(With<Root, Nested<volume::Action>>),
     Ui(With<Target, ui::Options>),
     /// Show when certificates expire, renew or revoke them, or rotate the CA
@@ -212,7 +212,7 @@ async fn act(action: Action) -> Result<()> {
         Action::Volume(it) => {
             let layout = layout(it.cluster)?;
             node::demand_server(&layout)?;
-            volume::act(&keelson_supervisor::api::client(&layout)?, it.options.action).await
+            volume::act(&layout, it.options.action).await
         }
         Action::Ui(it) => ui::ui(&it.cluster.remote(), &it.options).await,
         Action::Store { location, endpoints, action } => store::act(&layout(location)?, endpoints, action).await,

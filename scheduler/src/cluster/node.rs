@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Node, NodeSelector, Taint};
 use keelson_client::{ObjectKey, placement};
+use keelson_objects::storage::sized::Room;
 use smallvec::SmallVec;
 
 use super::topology::domains;
@@ -57,6 +58,11 @@ impl NodeInfo {
 
     pub fn label(&self, key: &str) -> Option<&str> {
         self.node.as_ref()?.metadata.labels.as_ref()?.get(key).map(String::as_str)
+    }
+
+    /// Returns what the node says about its room for volumes of the class `sized`.
+    pub(crate) fn sized_room(&self) -> Option<Room> {
+        Room::of(&self.node.as_ref()?.metadata.annotations)
     }
 
     pub fn domain(&self, topology: Topology) -> Option<Domain> {

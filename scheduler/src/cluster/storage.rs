@@ -1,15 +1,17 @@
 //! Claims, volumes and classes, with what was decided about them and is not written yet.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::StorageClass;
 use keelson_client::ObjectKey;
-use keelson_client::storage::class_of_volume;
+use keelson_client::storage::{claim_of, class_of_claim, class_of_volume, request, volume_name};
 use keelson_objects::storage::SELECTED_NODE;
+use keelson_objects::storage::sized::{self, Mode};
 
 use super::drivers::Drivers;
+use super::room::Bookings;
 
 #[derive(Default)]
 pub struct Storage {
@@ -23,6 +25,9 @@ pub struct Storage {
     promised: HashMap<String, ObjectKey>,
     /// Nodes that were chosen for claims whose volume is to be made.
     placed: HashMap<ObjectKey, String>,
+    bookings: Bookings,
+    /// True if a node's room may have been freed since waiting pods were last woken.
+    pub(crate) has_freed_room: bool,
 }
 
 fn is_open(volume: &PersistentVolume) -> bool {
@@ -43,15 +48,16 @@ impl Storage {
     }
 
     pub fn set_claim(&mut self, key: &ObjectKey, claim: Option<Arc<PersistentVolumeClaim>>) {
-        match claim {
-            Some(claim) => drop(self.claims.insert(key.clone(), claim)),
-            None => drop(self.claims.remove(key)),
-        }
+        self.change_claim(key, |storage| match claim {
+            Some(claim) => drop(storage.claims.insert(key.clone(), claim)),
+            None => drop(storage.claims.remove(key)),
+        });
     }
 
     /// True if pods may find now what they missed.
     pub fn set_volume(&mut self, name: &str, volume: Option<Arc<PersistentVolume>>) -> bool {
         let before = self.volumes.remove(name);
+        self.has_freed_room |= self.bookings.replace_volume(name, before.as_deref(), volume.as_deref());
         let was_open = before.as_deref().is_some_and(is_open);
         if let Some(before) = &before {
             let class = class_of_volume(before);
@@ -96,12 +102,56 @@ impl Storage {
     }
 
     pub fn place(&mut self, claim: &ObjectKey, node: &str) {
-        self.placed.insert(claim.clone(), node.to_owned());
+        self.change_claim(claim, |storage| drop(storage.placed.insert(claim.clone(), node.to_owned())));
     }
 
     /// What was decided about the claim is written, or will not be.
     pub fn settle(&mut self, claim: &ObjectKey) {
-        self.placed.remove(claim);
+        self.change_claim(claim, |storage| drop(storage.placed.remove(claim)));
         self.promised.retain(|_, owner| owner != claim);
+    }
+
+    /// Makes a change that may give the claim another node, and keeps the bookings in step with it.
+    fn change_claim(&mut self, key: &ObjectKey, change: impl FnOnce(&mut Storage)) {
+        let was_sized = self.claims.get(key).is_some_and(|claim| self.requested_image_bytes(claim).is_some());
+        let before = self.booked_node(key);
+        change(self);
+        let after = self.booked_node(key);
+        if before != after {
+            self.has_freed_room |= was_sized && before.is_some();
+            self.bookings.move_claim(key, before, after);
+        }
+    }
+
+    fn booked_node(&self, key: &ObjectKey) -> Option<String> {
+        let claim = self.claims.get(key)?;
+        let is_lost = claim.status.as_ref().is_some_and(|status| status.phase.as_deref() == Some("Lost"));
+        self.node_of(key, claim).filter(|_| !is_lost).map(str::to_owned)
+    }
+
+    /// Returns the length of the image that the claim would get, or `None` if its class gives no images.
+    pub(crate) fn requested_image_bytes(&self, claim: &PersistentVolumeClaim) -> Option<u64> {
+        let is_sized = self.class(class_of_claim(claim)?)?.provisioner == sized::PROVISIONER;
+        let mode = Mode::parse(claim.spec.as_ref()?.volume_mode.as_deref());
+        is_sized.then(|| mode.image_bytes(request(claim).value().max(0).unsigned_abs()))
+    }
+
+    /// Returns the bytes of all images that the node has or will get.
+    ///
+    /// Claims and volumes come by separate watches. So a claim counts exactly until its volume is known, whether it is bound or not.
+    pub(crate) fn booked_bytes(&self, node: &str) -> u64 {
+        let (mut booked, mut provisioned) = (0u64, HashSet::new());
+        for (name, bytes) in self.bookings.images_on(node) {
+            booked = booked.saturating_add(*bytes);
+            provisioned.extend(self.volume(name).and_then(|volume| claim_of(volume)?.uid.as_deref()));
+        }
+        for claim in self.bookings.claims_on(node).filter_map(|key| self.claim(key)) {
+            let has_volume = volume_name(claim).is_some_and(|name| self.volumes.contains_key(name))
+                || claim.metadata.uid.as_deref().is_some_and(|uid| provisioned.contains(uid));
+            if !has_volume {
+                booked = booked.saturating_add(self.requested_image_bytes(claim).unwrap_or_default());
+            }
+        }
+        booked
     }
 }

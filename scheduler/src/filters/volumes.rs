@@ -1,6 +1,7 @@
 //! Volume binding: the node must reach the volumes that the pod's claims have, and there must be volumes for the others or
 //! a way to make them there.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, TopologySelectorTerm};
@@ -9,12 +10,15 @@ use keelson_client::storage::{
 };
 use keelson_client::{Cached, ObjectKey};
 use keelson_objects::storage::moves;
+use keelson_objects::storage::sized::{self, Action, Room, SOURCE_NODE};
 
 use super::{Plugin, Rejection};
 use crate::cluster::{ClusterState, NodeInfo, PodInfo};
 
 const NO_VOLUME: &str = "node(s) didn't find available persistent volumes to bind";
 const NOT_ENOUGH_STORAGE: &str = "node(s) did not have enough free storage";
+const NO_SIZED_VOLUMES: &str = "node(s) cannot keep sized volumes";
+const SOURCE_CONFLICT: &str = "node(s) didn't have the data source of a PersistentVolumeClaim";
 const NODE_AFFINITY_CONFLICT: &str = "node(s) didn't match PersistentVolume's node affinity";
 const ZONE_CONFLICT: &str = "node(s) had no available volume zone";
 const VOLUME_MISSING: &str = "node(s) unavailable due to one or more pvc(s) bound to non-existent pv(s)";
@@ -34,6 +38,8 @@ pub struct Prepared {
     bound: Vec<Option<Arc<PersistentVolume>>>,
     /// The unbound claims, the smallest first, so that it does not take a volume that a larger one needs.
     waiting: Vec<Arc<PersistentVolumeClaim>>,
+    /// The nodes that have the data sources of the unbound `sized` claims. A copy shares blocks with its source, and so its node.
+    source_nodes: Vec<String>,
 }
 
 /// The claims to bind and to provision, so that a pod has its volumes on the chosen node.
@@ -82,8 +88,8 @@ pub(super) fn prepare(cluster: &ClusterState, pod: &PodInfo) -> Result<Prepared,
         }
         if is_bound(claim) {
             let volume = volume_name(claim).and_then(|volume| cluster.storage.volume(volume));
-            if volume.is_some_and(|volume| moves::State::of(&volume.metadata.annotations).holds_pods()) {
-                return refuse(format!("the volume of persistentvolumeclaim {name:?} is moving to another node"));
+            if let Some(activity) = volume.and_then(|volume| exclusive_activity(volume)) {
+                return refuse(format!("the volume of persistentvolumeclaim {name:?} is {activity}"));
             }
             prepared.bound.push(volume.cloned());
             continue;
@@ -92,10 +98,28 @@ pub(super) fn prepare(cluster: &ClusterState, pod: &PodInfo) -> Result<Prepared,
         if volume_name(claim).is_some() || !class.is_some_and(|class| waits_for_consumer(class)) {
             return refuse("pod has unbound immediate PersistentVolumeClaims".to_owned());
         }
+        let has_source =
+            claim.spec.as_ref().is_some_and(|spec| spec.data_source.is_some() || spec.data_source_ref.is_some());
+        if has_source && cluster.storage.requested_image_bytes(claim).is_some() {
+            let Some(node) = claim.metadata.annotations.as_ref().and_then(|all| all.get(SOURCE_NODE)) else {
+                return refuse(format!("waiting for the data source of persistentvolumeclaim {name:?} to be ready"));
+            };
+            prepared.source_nodes.push(node.clone());
+        }
         prepared.waiting.push(claim.clone());
     }
     prepared.waiting.sort_by_key(|claim| request(claim));
     Ok(prepared)
+}
+
+/// Says what is happening to the volume, if no new pod may get it meanwhile.
+fn exclusive_activity(volume: &PersistentVolume) -> Option<&'static str> {
+    let annotations = &volume.metadata.annotations;
+    match sized::State::of(annotations).operation.map(|operation| operation.action) {
+        Some(Action::RollBack { .. }) => Some("being rolled back"),
+        Some(Action::Convert { .. }) => Some("being converted"),
+        None => moves::State::of(annotations).holds_pods().then_some("moving to another node"),
+    }
 }
 
 /// Rejects a node that cannot reach the pod's bound volumes, or cannot get a volume for each unbound claim.
@@ -117,21 +141,25 @@ pub fn plan(cluster: &ClusterState, pod: &PodInfo, node: &str) -> Plan {
 
 /// Checks the bound volumes against the node, and plans a binding or a provisioning for each waiting claim. Fails with
 /// the reason.
-fn evaluate(prepared: &Prepared, cluster: &ClusterState, node: &NodeInfo) -> Result<Plan, &'static str> {
+fn evaluate(prepared: &Prepared, cluster: &ClusterState, node: &NodeInfo) -> Result<Plan, Cow<'static, str>> {
     for volume in &prepared.bound {
         let volume = volume.as_ref().ok_or(VOLUME_MISSING)?;
         if !is_reachable(volume, |key| node.label(key)) {
-            return Err(NODE_AFFINITY_CONFLICT);
+            return Err(NODE_AFFINITY_CONFLICT.into());
         }
         if !is_in_zone(volume, node) {
-            return Err(ZONE_CONFLICT);
+            return Err(ZONE_CONFLICT.into());
         }
     }
-    let mut plan = Plan::default();
+    if prepared.source_nodes.iter().any(|source| source != node.name()) {
+        return Err(SOURCE_CONFLICT.into());
+    }
+    let (mut plan, mut new_image_bytes) = (Plan::default(), 0u64);
     for claim in &prepared.waiting {
         let key = claim.key();
-        match cluster.storage.node_of(&key, claim) {
-            Some(chosen) if chosen != node.name() => return Err(NO_VOLUME),
+        let selected = cluster.storage.node_of(&key, claim);
+        match selected {
+            Some(chosen) if chosen != node.name() => return Err(NO_VOLUME.into()),
             Some(_) => {}
             None => {
                 if let Some(volume) = find_volume(claim, &key, cluster, node, &plan) {
@@ -141,15 +169,32 @@ fn evaluate(prepared: &Prepared, cluster: &ClusterState, node: &NodeInfo) -> Res
             }
         }
         if !can_provision(claim, cluster, node) {
-            return Err(NO_VOLUME);
+            return Err(NO_VOLUME.into());
         }
         let class = class_of_claim(claim).and_then(|class| cluster.storage.class(class));
         if class.is_some_and(|class| !cluster.storage.drivers.has_room(class, &request(claim), node)) {
-            return Err(NOT_ENOUGH_STORAGE);
+            return Err(NOT_ENOUGH_STORAGE.into());
+        }
+        if let Some(bytes) = cluster.storage.requested_image_bytes(claim) {
+            // A claim that has its node is booked there already, and a pod may name one claim twice.
+            if selected.is_none() && !plan.provisions.iter().any(|planned| Arc::ptr_eq(planned, claim)) {
+                new_image_bytes = new_image_bytes.saturating_add(bytes);
+            }
+            check_room(cluster, node, new_image_bytes)?;
         }
         plan.provisions.push(claim.clone());
     }
     Ok(plan)
+}
+
+/// Fails with the reason if the node cannot take further images of so many bytes.
+pub(crate) fn check_room(cluster: &ClusterState, node: &NodeInfo, bytes: u64) -> Result<(), Cow<'static, str>> {
+    match node.sized_room() {
+        Some(Room::Bytes(room)) if cluster.storage.booked_bytes(node.name()).saturating_add(bytes) <= room => Ok(()),
+        Some(Room::Bytes(_)) => Err(NOT_ENOUGH_STORAGE.into()),
+        Some(Room::Unusable(why)) => Err(format!("{NO_SIZED_VOLUMES}: {why:.300}").into()),
+        None => Err(format!("{NO_SIZED_VOLUMES}: the agent is starting or of an earlier release").into()),
+    }
 }
 
 /// Returns the best available volume for the claim that the node can reach and that `plan` does not use yet.

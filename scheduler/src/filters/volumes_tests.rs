@@ -1,3 +1,4 @@
+use keelson_objects::storage::{PROVISIONED_BY, SELECTED_NODE, directories};
 use serde_json::{Value, json};
 
 use super::*;
@@ -44,7 +45,7 @@ fn verdict(cluster: &ClusterState, pod: &PodInfo, node: &str) -> String {
         Err(rejection) => return rejection.reasons.join(", "),
     };
     match evaluate(&prepared, cluster, cluster.node(node).expect("a node")) {
-        Err(why) => why.to_owned(),
+        Err(why) => why.into_owned(),
         Ok(plan) => {
             let bound = plan.bindings.iter().map(|(_, volume)| volume.metadata.name.clone().unwrap_or_default());
             let made = plan.provisions.iter().map(|claim| format!("new {}", claim.key().name));
@@ -110,4 +111,111 @@ fn volumes_are_chosen_or_made() {
     assert_eq!(verdict(&cluster, &using(&["one"]), "a"), "small");
     cluster.storage.place(&key("new"), "b");
     assert_eq!(verdict(&cluster, &using(&["new"]), "a"), NO_VOLUME, "its volume is being made elsewhere");
+}
+
+/// The length of the image for a claim of 1Gi.
+const IMAGE: u64 = 1124 << 20;
+const CONVERSION: &str = r#"{"id":"1","action":{"convert":{"class":"late","capacity":1073741824}}}"#;
+
+/// The node `a` has room for one image, `b` for two, `c` lacks XFS, and `old` says nothing.
+fn sized_cluster() -> ClusterState {
+    let mut cluster = cluster(&["old"]);
+    class(&mut cluster, "late", sized::PROVISIONER, "WaitForFirstConsumer", Value::Null);
+    for (name, room) in
+        [("a", Room::Bytes(IMAGE)), ("b", Room::Bytes(2 * IMAGE)), ("c", Room::Unusable("no XFS".into()))]
+    {
+        let mut node = node(name, "4", json!({}), json!({}));
+        Arc::make_mut(&mut node).metadata.annotations =
+            Some([(sized::ROOM.to_owned(), json!(room).to_string())].into());
+        cluster.set_node(node);
+    }
+    cluster
+}
+
+/// Sets the image volume `v` on the node `a`, for the claim with the UID 1.
+fn image(cluster: &mut ClusterState, more: Value) {
+    let mut image = json!({
+        "metadata": {"labels": {directories::NODE: "a"}, "annotations": {PROVISIONED_BY: directories::PROVISIONER}},
+        "spec": {"local": {"path": "/", "fsType": "xfs"}, "claimRef": {"uid": "1"}},
+        "status": {"phase": "Bound"},
+    });
+    keelson_objects::patch::merge_patch(&mut image, &more);
+    volume(cluster, "v", "a", image);
+}
+
+#[test]
+fn a_sized_claim_needs_room_and_the_node_of_its_source() {
+    let mut cluster = sized_cluster();
+    let copy = json!({"dataSource": {"kind": "PersistentVolumeClaim", "name": "one"}});
+    claim(&mut cluster, "one", json!({}));
+    claim(&mut cluster, "early", json!({"spec": copy}));
+    claim(&mut cluster, "copy", json!({"spec": copy, "metadata": {"annotations": {SOURCE_NODE: "a"}}}));
+    for (claims, node, expected) in [
+        (&["one"][..], "a", "new one"),
+        (&["one", "one"], "a", "new one"),
+        (&["one", "copy"], "a", NOT_ENOUGH_STORAGE),
+        (&["one"], "c", "no XFS"),
+        (&["one"], "old", NO_SIZED_VOLUMES),
+        (&["early"], "a", "waiting for the data source"),
+        (&["copy"], "a", "new copy"),
+        (&["copy"], "b", SOURCE_CONFLICT),
+    ] {
+        let found = verdict(&cluster, &using(claims), node);
+        assert!(found.contains(expected), "{claims:?} on {node}: {found}");
+    }
+    let key = ObjectKey::new("default", "one");
+    cluster.storage.place(&key, "a");
+    assert_eq!(verdict(&cluster, &using(&["one"]), "a"), "new one");
+    assert_eq!(verdict(&cluster, &using(&["copy"]), "a"), NOT_ENOUGH_STORAGE);
+    cluster.storage.settle(&key);
+    assert!(cluster.storage.has_freed_room);
+    assert_eq!(verdict(&cluster, &using(&["copy"]), "a"), "new copy");
+}
+
+#[test]
+fn a_claim_counts_once_in_whichever_order_the_watches_deliver() {
+    let key = ObjectKey::new("default", "one");
+    let selected = json!({"uid": "1", "annotations": {SELECTED_NODE: "a"}});
+    for order in ["assume select create bind settle", "assume select bind settle create", "assume create bind settle"] {
+        let mut cluster = sized_cluster();
+        claim(&mut cluster, "one", json!({"metadata": {"uid": "1"}}));
+        for step in order.split(' ') {
+            match step {
+                "assume" => cluster.storage.place(&key, "a"),
+                "select" => claim(&mut cluster, "one", json!({"metadata": selected})),
+                "create" => image(&mut cluster, json!({})),
+                "bind" => claim(&mut cluster, "one", json!({"metadata": selected, "spec": {"volumeName": "v"}})),
+                _ => cluster.storage.settle(&key),
+            }
+            assert_eq!(cluster.storage.booked_bytes("a"), IMAGE, "after {step} of {order}");
+        }
+        assert!(!cluster.storage.has_freed_room);
+    }
+}
+
+#[test]
+fn a_volume_takes_the_room_that_it_is_about_to_need() {
+    let mut cluster = sized_cluster();
+    let released =
+        |policy: &str| json!({"spec": {"persistentVolumeReclaimPolicy": policy}, "status": {"phase": "Released"}});
+    let directory = json!({"local": {"fsType": null}});
+    for (change, expected) in [
+        (json!({"metadata": {"annotations": {sized::GROW_TO: "2147483648"}}}), [2152 << 20, 0]),
+        (json!({"metadata": {"annotations": {moves::MOVE: r#"{"id":"1","to":"b"}"#}}}), [IMAGE, IMAGE]),
+        (released("Retain"), [IMAGE, 0]),
+        (released("Delete"), [0, 0]),
+        (json!({"spec": directory}), [0, 0]),
+        (json!({"spec": directory, "metadata": {"annotations": {sized::OPERATION: CONVERSION}}}), [IMAGE, 0]),
+    ] {
+        image(&mut cluster, change.clone());
+        assert_eq!(["a", "b"].map(|node| cluster.storage.booked_bytes(node)), expected, "{change}");
+    }
+}
+
+#[test]
+fn an_operation_holds_pods_back() {
+    let mut cluster = sized_cluster();
+    image(&mut cluster, json!({"metadata": {"annotations": {sized::OPERATION: CONVERSION}}}));
+    claim(&mut cluster, "one", json!({"metadata": {"annotations": {BOUND: "yes"}}, "spec": {"volumeName": "v"}}));
+    assert!(verdict(&cluster, &using(&["one"]), "a").ends_with("is being converted"));
 }

@@ -7,8 +7,9 @@ use keelson_client::ObjectKey;
 use keelson_client::local_volumes::node_of;
 use keelson_client::storage::{claim_of, volume_name};
 use keelson_objects::storage::moves::{CAPABLE, FOR_DRAIN, State};
+use keelson_objects::storage::sized;
 
-use crate::cluster::{ClusterState, NodeInfo, PodInfo};
+use crate::cluster::{ClusterState, NodeInfo, PodInfo, image_bytes};
 use crate::{filters, scores};
 
 /// A failure names the objections of this many nodes.
@@ -88,6 +89,7 @@ impl Group {
             (_, true) => &stand_in[..],
             (_, false) => &self.pods[..],
         };
+        let needed_room = self.needed_room(cluster);
         self.detach(cluster);
         let is_candidate =
             |node: &&NodeInfo| fixed.as_deref().map_or(node.name() != source, |fixed| node.name() == fixed);
@@ -102,7 +104,7 @@ impl Group {
         ranked.sort_by_key(|(score, _)| -score);
         let mut objections = Vec::new();
         for (_, node) in ranked {
-            match objection(cluster, pods, &node) {
+            match objection(cluster, pods, needed_room, &node) {
                 None => return Ok(node),
                 Some(why) if objections.len() < MAX_NAMED_NODES => objections.push(format!("{node} {why}")),
                 Some(_) => {}
@@ -114,7 +116,7 @@ impl Group {
     /// Returns the name of the group's node, or why the group cannot leave it.
     fn check_source(&self, cluster: &ClusterState) -> Result<&str, String> {
         let volume = &self.volumes[0];
-        let name = node_of(volume).ok_or("only the directories of the built-in provisioner move")?;
+        let name = node_of(volume).ok_or("only the volumes of the built-in provisioners move")?;
         let node = cluster
             .node(name)
             .and_then(|node| node.node.as_deref())
@@ -128,6 +130,8 @@ impl Group {
             Err("it is an ephemeral volume, and ends with its pod".to_owned())
         } else if self.volumes.iter().any(|member| member.metadata.deletion_timestamp.is_some()) {
             Err("it is being deleted, or shares a pod with a volume that is".to_owned())
+        } else if self.volumes.iter().any(|member| sized::State::of(&member.metadata.annotations).operation.is_some()) {
+            Err("it is being rolled back or converted, or shares a pod with a volume that is".to_owned())
         } else if !is_capable(node) {
             Err(format!("its node {name} runs an earlier release"))
         } else if !is_ready(node) && state(volume).request.as_deref() == Some(FOR_DRAIN) {
@@ -137,7 +141,15 @@ impl Group {
         }
     }
 
+    /// Returns the bytes of the group's images, and of the ephemeral ones that its pods get anew on the target.
+    fn needed_room(&self, cluster: &ClusterState) -> u64 {
+        let used = self.pods.iter().flat_map(|pod| volumes_of(pod, cluster));
+        let ephemeral = used.filter_map(|(volume, is_ephemeral)| is_ephemeral.then_some(volume));
+        self.volumes.iter().chain(ephemeral).filter_map(|volume| image_bytes(volume)).fold(0, u64::saturating_add)
+    }
+
     /// Takes the pods off their node, and lets the group's volumes and the pods' ephemeral ones be reached from any node.
+    /// Those volumes then take no room, so a member that is moving already does not count twice on its target.
     fn detach(&self, cluster: &mut ClusterState) {
         for pod in &self.pods {
             cluster.remove_pod(&pod.key);
@@ -152,12 +164,17 @@ impl Group {
 }
 
 /// Returns why a node cannot take a volume together with all of these pods, as words that follow its name.
-fn objection(cluster: &mut ClusterState, pods: &[Arc<PodInfo>], name: &str) -> Option<String> {
+fn objection(cluster: &mut ClusterState, pods: &[Arc<PodInfo>], needed_room: u64, name: &str) -> Option<String> {
     let Some(node) = cluster.node(name).and_then(|node| node.node.as_deref()).filter(|node| is_ready(node)) else {
         return Some("is not Ready".to_owned());
     };
     if !is_capable(node) {
         return Some("runs an earlier release".to_owned());
+    }
+    if needed_room > 0
+        && let Err(why) = filters::volumes::check_room(cluster, cluster.node(name)?, needed_room)
+    {
+        return Some(format!("cannot take {} MiB of sized volumes ({why})", needed_room >> 20));
     }
     let objection = pods.iter().find_map(|pod| {
         let verdict = filters::evaluate(cluster, &filters::prepare(cluster, pod), pod, cluster.node(name)?);
@@ -182,6 +199,7 @@ fn is_ready(node: &Node) -> bool {
 mod tests {
     use keelson_client::local_volumes::affinity;
     use keelson_objects::storage::moves::{MOVE, REQUEST};
+    use keelson_objects::storage::{PROVISIONED_BY, directories};
     use serde_json::{Value, json};
 
     use super::*;
@@ -192,11 +210,12 @@ mod tests {
     }
 
     /// The node `a` has the volumes, and a pod of one CPU for each list of claims. `b` has one CPU, and `c` two.
+    /// Each node has room for one image, which a volume is if its annotations name the provisioner.
     fn choose(annotations: Value, pods: &[&[&str]]) -> (usize, Result<String, String>) {
         let mut cluster = ClusterState::default();
         for (name, cpu) in [("a", "8"), ("b", "1"), ("c", "2")] {
             let mut node = Node::clone(&node(name, cpu, json!({"kubernetes.io/hostname": name}), json!({})));
-            node.metadata.annotations = typed(json!({CAPABLE: "true"}));
+            node.metadata.annotations = typed(json!({CAPABLE: "true", sized::ROOM: r#"{"bytes":400000000}"#}));
             node.status.get_or_insert_default().conditions = typed(json!([{"type": "Ready", "status": "True"}]));
             cluster.set_node(Arc::new(node));
         }
@@ -207,8 +226,9 @@ mod tests {
             let claim = json!({"metadata": metadata, "spec": {"volumeName": name}});
             cluster.storage.set_claim(&ObjectKey::new("default", name), typed(claim));
             let metadata = json!({"name": name, "labels": {"keelson.dev/node": "a"}, "annotations": annotations[name]});
-            let volume: Arc<PersistentVolume> =
-                typed(json!({"metadata": metadata, "spec": {"claimRef": {"uid": name}, "nodeAffinity": here}}));
+            let spec =
+                json!({"claimRef": {"uid": name}, "nodeAffinity": here, "local": {"path": "/", "fsType": "xfs"}});
+            let volume: Arc<PersistentVolume> = typed(json!({"metadata": metadata, "spec": spec}));
             cluster.storage.set_volume(name, Some(volume.clone()));
             volume
         });
@@ -242,6 +262,21 @@ mod tests {
             ("d", "there is no node d"),
         ] {
             assert_eq!(choose(to(node), &[&["x"], &["x"]]).1, Err(why.to_owned()));
+        }
+    }
+
+    #[test]
+    fn an_image_moves_only_to_a_node_with_room_and_not_during_an_operation() {
+        let image = |key: &str, value: &str| json!({PROVISIONED_BY: directories::PROVISIONER, key: value});
+        let to_c = r#"{"id":"1","to":"c"}"#;
+        assert_eq!(choose(json!({"x": image(REQUEST, "*"), "y": image(MOVE, to_c)}), &[]).1, Ok("b".to_owned()));
+        assert_eq!(choose(json!({"y": image(MOVE, to_c)}), &[&["x", "y"]]).1, Ok("c".to_owned()));
+        for (other, why) in [
+            (image(REQUEST, "*"), "enough free storage"),
+            (image(sized::OPERATION, r#"{"id":"1","action":{"rollBack":{"snapshot":"s"}}}"#), "rolled back"),
+        ] {
+            let (_, target) = choose(json!({"x": image(REQUEST, "*"), "y": other}), &[&["x", "y"]]);
+            assert!(target.is_err_and(|error| error.contains(why)), "{why}");
         }
     }
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use keelson_client::storage::claim_of;
 use keelson_client::{Error, ObjectKey};
+use keelson_objects::storage::{moves, sized};
 use tokio::time::Instant;
 use tracing::Span;
 
@@ -40,10 +41,11 @@ impl Scheduler {
             .as_deref()
             .and_then(claim_of)
             .and_then(|claim| Some(ObjectKey::new(claim.namespace.as_deref()?, claim.name.as_deref()?)));
-        // The claim's pods may have been waiting for the end of a move.
+        // The claim's pods may have been waiting for the end of a move, a rollback or a conversion.
         let before = self.cluster.storage.volume(&key.name);
         if before.is_some_and(|before| {
-            keelson_objects::storage::moves::State::of(&before.metadata.annotations) != Default::default()
+            let annotations = &before.metadata.annotations;
+            moves::State::of(annotations) != Default::default() || sized::State::of(annotations).operation.is_some()
         }) {
             changes.claims.extend(claim.clone());
         }

@@ -162,7 +162,7 @@ impl Restorer<'_> {
         if let Some((volume, created)) = volume.as_ref().zip(written.as_ref()) {
             // In a dry run without its namespace, the server has not been able to tell.
             let is_given = created["spec"]["volumeName"].is_string() && (created != earlier || is_kept(volume));
-            outcome.notes.push(about_data(volume, is_given));
+            outcome.notes.push(about_data(created, volume, is_given));
         }
         let uid = written.as_ref().or(present.as_ref()).map(meta::uid).filter(|uid| !uid.is_empty());
         self.uids.extend(uid.map(|uid| (meta::uid(earlier).to_owned(), uid.to_owned())));
@@ -260,17 +260,22 @@ fn is_retained(volume: &Value) -> bool {
 }
 
 /// `is_given` says that the new claim names the volume.
-fn about_data(volume: &Value, is_given: bool) -> String {
+fn about_data(claim: &Value, volume: &Value, is_given: bool) -> String {
     let (name, patch) = (quoted(meta::name(volume)), r#"'{"spec":{"claimRef":{"uid":null,"resourceVersion":null}}}'"#);
-    let empty = "the data of its volume does not come back: it gets a new, empty volume";
+    let new = if claim["spec"]["dataSourceRef"].is_object() {
+        "a new copy of its data source"
+    } else {
+        "a new, empty volume"
+    };
+    let lost = format!("the data of its volume does not come back: it gets {new}");
     match is_given {
         _ if is_retained(volume) => {
             format!("its volume still has the data. To bind it again: kubectl patch pv {name} -p {patch}")
         }
         true => "it gets its volume back, with the data".to_owned(),
         false if is_kept(volume) => {
-            format!("{empty}. The volume {name} is kept for the earlier namespace; see docs/tasks/storage.md")
+            format!("{lost}. The volume {name} is kept for the earlier namespace; see docs/tasks/storage.md")
         }
-        false => empty.to_owned(),
+        false => lost,
     }
 }

@@ -4,6 +4,7 @@ use std::collections::HashSet;
 
 use keelson_objects::meta;
 use keelson_objects::storage::kept::UNDELETED_FROM;
+use keelson_objects::storage::{BETA_PROVISIONER, PROVISIONER, sized, snapshots};
 use serde_json::Value;
 
 use super::named::Named;
@@ -26,6 +27,10 @@ const CONTROLLERS_ANNOTATIONS: [&str; 5] = [
     "deployment.kubernetes.io/revision",
     "keelson.dev/config-seen",
 ];
+/// These belong to one moment of a sized claim. A request for a rollback that came back would discard data a second time.
+const SIZED_CLAIM_ANNOTATIONS: [&str; 3] = [sized::ROLL_BACK_TO, sized::OPERATION_FAILURE, sized::SOURCE_NODE];
+/// The annotations that never come back from the history.
+const NOT_REVIVED: [&[&str]; 3] = [&CONTROLLERS_ANNOTATIONS, &SIZED_CLAIM_ANNOTATIONS, &sized::ANNOTATIONS];
 /// What others need to be there comes first. A new ResourceQuota admits nothing until it is counted, so it comes after all.
 const FIRST: [&str; 9] = [
     "limitranges",
@@ -52,7 +57,7 @@ pub fn as_new(named: &Named, object: &mut Value) -> Vec<String> {
     }
     remove(object, "", &["status"]);
     remove(object, "/metadata", &SERVERS_OWN);
-    remove(object, "/metadata/annotations", &CONTROLLERS_ANNOTATIONS);
+    remove(object, "/metadata/annotations", &NOT_REVIVED.concat());
     let note = match (named.group.as_str(), named.resource.as_str()) {
         ("", "pods") => {
             // A pod that its author had pinned to a node looks the same as one that was scheduled.
@@ -69,6 +74,9 @@ pub fn as_new(named: &Named, object: &mut Value) -> Vec<String> {
             remove(object, "/metadata/annotations", &["kubernetes.io/service-account.uid"]);
             "it gets a new token"
         }
+        (snapshots::GROUP, "volumesnapshots") if is_of_claim(object) => {
+            "it is taken anew, of the data that its claim has now"
+        }
         ("", "nodes") => "it is ready only once its machine has joined again",
         ("batch", "jobs") => {
             if object["spec"]["manualSelector"] != true {
@@ -84,6 +92,11 @@ pub fn as_new(named: &Named, object: &mut Value) -> Vec<String> {
     vec![note.to_owned()]
 }
 
+/// Returns true if creating this VolumeSnapshot takes a snapshot, and does not name one that exists.
+fn is_of_claim(snapshot: &Value) -> bool {
+    snapshot["spec"]["source"]["persistentVolumeClaimName"].is_string()
+}
+
 /// Gives up a Service's address and ports, which another one has taken meanwhile.
 pub fn without_allocations(service: &mut Value) {
     if service["spec"]["clusterIP"] != "None" {
@@ -97,6 +110,7 @@ pub fn without_allocations(service: &mut Value) {
 
 /// The earlier revision as an update of the present one. What the cluster has assigned since stays.
 pub fn as_update(named: &Named, mut earlier: Value, present: &Value) -> Value {
+    let is_same_object = meta::uid(&earlier) == meta::uid(present);
     let mut keep = |parent: &str, fields: &[&str]| {
         remove(&mut earlier, parent, fields);
         for (name, value) in fields.iter().filter_map(|name| Some((name, present.pointer(parent)?.get(name)?))) {
@@ -106,12 +120,20 @@ pub fn as_update(named: &Named, mut earlier: Value, present: &Value) -> Value {
     };
     keep("/metadata", &SERVERS_OWN);
     keep("/metadata", &["finalizers", "ownerReferences"]);
-    keep("/metadata/annotations", &CONTROLLERS_ANNOTATIONS);
+    keep("/metadata/annotations", &NOT_REVIVED.concat());
     keep("", &["status"]);
     match (named.group.as_str(), named.resource.as_str()) {
         ("", "pods") => keep("/spec", &["nodeName", "ephemeralContainers"]),
         ("", "namespaces") => keep("/metadata/annotations", &[UNDELETED_FROM]),
         ("", "nodes") => keep("/spec", &["podCIDR", "podCIDRs", "providerID"]),
+        // Neither a conversion nor the growth of an image can be undone.
+        ("", "persistentvolumeclaims") if is_same_object => {
+            keep("/spec", &["volumeName", "storageClassName"]);
+            keep("/metadata/annotations", &[PROVISIONER, BETA_PROVISIONER]);
+        }
+        ("", "persistentvolumes") if sized::is_image(present) => {
+            keep("/spec", &["claimRef", "local", "capacity", "storageClassName"])
+        }
         ("", "persistentvolumeclaims") => keep("/spec", &["volumeName"]),
         ("", "persistentvolumes") => keep("/spec", &["claimRef"]),
         ("", "services") if present["spec"]["type"] != "ExternalName" => keep("/spec", &["clusterIP", "clusterIPs"]),
@@ -160,6 +182,8 @@ pub fn fate(named: &Named, object: &Value) -> Fate {
         {
             Fate::Finished
         }
+        // It would have the present data under the name of the earlier.
+        (snapshots::GROUP, "volumesnapshots") if is_of_claim(object) => Fate::Finished,
         _ => Fate::Restored,
     }
 }
@@ -237,6 +261,17 @@ mod tests {
             job,
             json!({ "metadata": { "name": "j", "labels": { "a": "b" } }, "spec": { "template": template } })
         );
+    }
+
+    #[test]
+    fn a_rollback_is_not_repeated_and_a_conversion_not_undone() {
+        let claim = |class: &str, annotations: Value| json!({ "metadata": { "uid": "1", "annotations": annotations }, "spec": { "storageClassName": class } });
+        let (mut earlier, present) =
+            (claim("standard", json!({ sized::ROLL_BACK_TO: "s" })), claim("sized", json!({})));
+        let named = named("", "persistentvolumeclaims", "c");
+        assert_eq!(as_update(&named, earlier.clone(), &present), present);
+        as_new(&named, &mut earlier);
+        assert_eq!(meta::annotation(&earlier, sized::ROLL_BACK_TO), None);
     }
 
     #[test]

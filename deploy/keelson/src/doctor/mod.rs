@@ -4,6 +4,7 @@
 
 pub mod disks;
 mod pods;
+mod sized;
 
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::Path;
@@ -29,6 +30,8 @@ pub fn doctor(layout: &Layout, binaries: &Path) -> Result<()> {
     let mut all =
         vec![("binaries", found.map_or_else(|error| Outcome::of(Status::Fail, &error), |_| pass("all are installed")))];
     all.extend(checks(layout, cluster.as_ref()));
+    let nodes = cluster.as_ref().map(Cluster::node_names).unwrap_or_default();
+    all.push(("sized volumes", sized::check(layout, &nodes)));
     all.push(("address ranges", ranges(cluster.as_ref())));
     all.extend(cluster.iter().filter(|cluster| cluster.ranges.has(Family::V6)).map(|cluster| ("IPv6", ipv6(cluster))));
     all.extend(cluster.iter().map(|cluster| ("pod network", pod_network(cluster, Path::new(CNI_CONFIGURATIONS)))));
@@ -99,16 +102,25 @@ fn cgroups(top: &Path) -> Outcome {
     }
 }
 
+fn kernel_release() -> String {
+    std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default().trim().to_owned()
+}
+
+/// Returns the kernel's lists of its built-in and its loadable modules. A container has none.
+fn module_lists() -> Option<String> {
+    let list = |name| std::fs::read_to_string(Path::new("/lib/modules").join(kernel_release()).join(name)).ok();
+    Some(list("modules.builtin")? + list("modules.dep")?.as_str())
+}
+
+fn has_module(lists: &str, module: &str) -> bool {
+    lists.contains(&format!("/{module}.ko")) || Path::new("/sys/module").join(module).exists()
+}
+
 fn modules() -> Outcome {
-    let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
-    let list = |name| std::fs::read_to_string(Path::new("/lib/modules").join(release.trim()).join(name));
-    let (Ok(built_in), Ok(loadable)) = (list("modules.builtin"), list("modules.dep")) else {
+    let Some(lists) = module_lists() else {
         return Outcome { status: Status::NotApplicable, ..pass("this machine has no list of its kernel's modules") };
     };
-    let is_missing = |module: &&str| {
-        let file = format!("/{module}.ko");
-        !built_in.contains(&file) && !loadable.contains(&file) && !Path::new("/sys/module").join(module).exists()
-    };
+    let is_missing = |module: &&str| !has_module(&lists, module);
     let missing: Vec<&str> =
         ["overlay", "bridge", "veth", "nf_tables", "nf_nat", "vxlan"].into_iter().filter(is_missing).collect();
     match missing.is_empty() {
@@ -120,11 +132,15 @@ fn modules() -> Outcome {
     }
 }
 
+fn major_and_minor(version: &str) -> Option<(u32, u32)> {
+    let mut numbers = version.trim_start_matches('v').split('.').map(|number| number.parse().ok());
+    numbers.next().flatten().zip(numbers.next().flatten())
+}
+
 /// `printed` is like `containerd github.com/containerd/containerd v1.7.2 0cae528`.
 fn containerd(printed: &str) -> Outcome {
     let version = printed.split_whitespace().nth(2).unwrap_or_default();
-    let mut numbers = version.trim_start_matches('v').split('.').map(|number| number.parse::<u32>().ok());
-    match numbers.next().flatten().zip(numbers.next().flatten()) {
+    match major_and_minor(version) {
         Some(numbers) if numbers < (1, 6) => {
             warn(format!("version {version} is older than 1.6"), "install containerd 1.6 or newer")
         }

@@ -1,5 +1,7 @@
 //! `keelson down`: stops processes and containers, and unmounts what pods had; with `--purge` nothing of the cluster is left on the machine.
 
+mod loop_devices;
+mod unmount;
 mod volumes;
 
 use std::collections::{BTreeSet, HashSet};
@@ -63,11 +65,7 @@ pub async fn down(layout: &Layout, options: &Options) -> Result<()> {
     let facts = machine::facts();
     progress.step("Stopping the containers", stop_containers(layout, &cluster, &facts, grace)).await?;
     progress.step("Stopping the processes", daemon::stop(layout, &cluster, &facts)).await?;
-    let unmount = async {
-        machine::standard_paths::release(layout)?;
-        mounts::unmount(|table| table.of_pods(layout))
-    };
-    progress.step("Unmounting the pods' volumes", unmount).await?;
+    progress.step("Unmounting the pods' volumes", unmount::all(layout, &cluster)).await?;
     daemon::check_no_container_is_left(&cluster).await?;
     let table = Table::read()?;
     if !purge {

@@ -1,7 +1,6 @@
 //! The volumes on this machine's disk, as a purge has to name them.
 
 use std::collections::HashMap;
-use std::io::{BufRead, IsTerminal, Read};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -11,6 +10,8 @@ use keelson_client::ListOptions;
 use keelson_objects::storage::directories::NODE;
 use keelson_supervisor::cluster::{Cluster, Layout};
 use keelson_supervisor::{api, files};
+
+use crate::host::{prompt, sized};
 
 /// The cluster may be down, and the claims' names are only a help.
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -33,20 +34,16 @@ pub async fn confirm_purge(
     };
     let mut lines = vec![format!("The purge deletes the data of {} volume(s):", doomed.len())];
     lines.extend(doomed.iter().map(line));
-    if is_confirmed || !std::io::stdin().is_terminal() || !std::io::stderr().is_terminal() {
+    if is_confirmed || !prompt::is_interactive() {
         lines.iter().for_each(|line| say!("{line}"));
         return Ok(());
     }
     // Standard output may be redirected.
     lines.iter().for_each(output::warn);
-    output::warn("Delete them? [y/N]");
-    let mut reply = String::new();
-    std::io::stdin().lock().take(64).read_line(&mut reply).map_err(|error| Error::tried("read the reply", error))?;
-    match reply.trim().to_ascii_lowercase().as_str() {
-        "y" | "yes" => Ok(()),
-        _ => Err(Error::new("nothing was stopped or deleted")
-            .hint("copy what you need, then purge again; --yes does not ask")),
+    if prompt::confirm("Delete them?")? {
+        return Ok(());
     }
+    Err(Error::new("nothing was stopped or deleted").hint("copy what you need, then purge again; --yes does not ask"))
 }
 
 fn doomed(layout: &Layout, cluster: &Cluster, unmounted: &[PathBuf]) -> Vec<PathBuf> {
@@ -57,10 +54,15 @@ fn doomed(layout: &Layout, cluster: &Cluster, unmounted: &[PathBuf]) -> Vec<Path
             volume.ancestors().take_while(|path| path.starts_with(layout.state())).any(|path| path.is_symlink());
         let is_on_a_mount =
             volume.canonicalize().is_ok_and(|real| unmounted.iter().any(|mount| real.starts_with(mount)));
-        let is_hidden = volume.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"."));
-        volume.is_dir() && !is_linked && !is_on_a_mount && !is_hidden
+        volume.is_dir() && !is_linked && !is_on_a_mount
     };
-    folders.flat_map(|folder| files::entries(&folder)).filter(is_deleted).collect()
+    let is_hidden = |volume: &PathBuf| volume.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"."));
+    let mut doomed = Vec::from_iter(folders.flat_map(|folder| files::entries(&folder)).filter(is_deleted));
+    // A sized volume is a mount itself, but its image goes with the directory around it.
+    let sized = cluster.node_names().into_iter().map(|node| sized::Directory::of(layout, &node));
+    doomed.extend(sized.filter(|directory| is_deleted(&directory.0)).flat_map(|directory| directory.mount_points()));
+    doomed.retain(|volume| !is_hidden(volume));
+    doomed
 }
 
 /// `NAMESPACE/NAME` by the name of the volume.

@@ -6,4 +6,6 @@ pub mod integrity;
 pub mod logs;
 pub mod permissions;
 pub mod person;
+pub mod prompt;
+pub mod sized;
 pub mod slot;

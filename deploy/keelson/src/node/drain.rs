@@ -11,6 +11,7 @@ use keelson_objects::surge;
 use serde_json::{Value, json};
 
 use crate::volume::moves::{Moves, arriving, bound_claim, claims_of, volumes_on};
+use crate::volume::snapshot;
 
 const PAUSE: Duration = Duration::from_millis(500);
 const UNFINISHED: &str = ",status.phase!=Succeeded,status.phase!=Failed";
@@ -97,11 +98,12 @@ pub async fn refuse_losses(client: &Client, node: &str) -> Result<()> {
             losses.push(format!("volume {}", volume["metadata"]["name"].as_str().unwrap_or_default()));
         }
     }
+    losses.extend(snapshot::on_node(client, node).await?);
     if losses.is_empty() {
         return Ok(());
     }
     Err(Error::new(format!("nothing was changed, because these would be lost with {node}: {}", losses.join(", ")))
-        .hint("move or delete them first, as --move-volumes does for local volumes, or give them up with --force"))
+        .hint("move or delete them first, as --move-volumes does for local volumes but not for snapshots, or give them up with --force"))
 }
 
 /// Cordons a node. Without `force`, it fails if the node has pods that no controller would replace.

@@ -22,6 +22,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::backup::trial;
 use crate::volume::moves::volumes_on;
+use crate::volume::snapshot;
 use crate::{certs, store};
 use drain::Volumes;
 
@@ -41,7 +42,7 @@ pub enum Action {
 pub struct Removal {
     /// As `kubectl get nodes` shows it
     name: String,
-    /// Give up pods that no controller would make anew, and volumes on the node; ignore disruption budgets
+    /// Give up pods that no controller would make anew, and volumes and snapshots on the node; ignore disruption budgets
     #[arg(long)]
     force: bool,
     /// Move the node's local volumes to other nodes first
@@ -84,6 +85,15 @@ async fn remove(layout: &Layout, cluster: &Cluster, removal: Removal) -> Result<
             "`keelson status` shows those that it has; to shut out a deleted one: keelson certs revoke --node {}",
             quoted(name)
         )));
+    }
+    // Snapshots do not move, so they are named before any volume does.
+    let snapshots = snapshot::on_node(&client, name).await?.join(", ");
+    if !snapshots.is_empty() && removal.move_volumes {
+        return Err(Error::new(format!("nothing was changed, because these would be lost with {name}: {snapshots}"))
+.hint("delete them, or move the volumes with `keelson node drain` and then give the snapshots up with --force"));
+    }
+    if !snapshots.is_empty() && removal.force {
+        say!("These are lost with {name}: {snapshots}");
     }
     if removal.move_volumes && node.is_some() {
         drain::evacuate(&client, name, removal.timeout).await?;

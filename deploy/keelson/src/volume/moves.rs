@@ -1,10 +1,9 @@
 //! Requests moves of local volumes, and follows them. The cluster carries them out, also when the command is interrupted.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
-use keelson_cli::{Error, Result, in_time, retry, say};
+use keelson_cli::{Error, Result, in_time, say};
 use keelson_client::local_volumes::{annotate, node_of};
 use keelson_client::storage::claim_of;
 use keelson_client::{Client, ListOptions};
@@ -12,13 +11,12 @@ use keelson_objects::storage::directories::NODE;
 use keelson_objects::storage::moves::{FAILURE, Failure, REQUEST, State};
 use serde_json::json;
 
-const TIMEOUT: Duration = Duration::from_secs(60);
-pub const POLL: Duration = Duration::from_millis(500);
+use super::requests::{TIMEOUT, retried};
 
 /// Returns the local volumes of a node.
 pub async fn volumes_on(client: &Client, node: &str) -> Result<Vec<PersistentVolume>> {
     let (volumes, own) = (client.all::<PersistentVolume>(), ListOptions::labels(format!("{NODE}={node}")));
-    Ok(retry(TIMEOUT, POLL, async || in_time("list the volumes", TIMEOUT, volumes.list(&own)).await).await?.items)
+    Ok(retried("list the volumes", async || volumes.list(&own).await).await?.items)
 }
 
 /// Describes each volume that is on its way to the node.
@@ -83,7 +81,7 @@ impl<'a> Moves<'a> {
             }
             Ok::<_, keelson_client::Error>(())
         };
-        retry(TIMEOUT, POLL, async || in_time("request a move", TIMEOUT, ask()).await).await?;
+        retried("request a move", ask).await?;
         self.pending.insert(name.clone(), (bound_claim(volume).unwrap_or(name), State::default()));
         Ok(())
     }

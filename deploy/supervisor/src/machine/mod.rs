@@ -19,11 +19,12 @@ use keelson_formats::family::Family;
 
 use crate::cluster::{COMPONENTS, binary};
 use crate::plan::Facts;
-use path::find;
 
 pub use address::{is_here, source_towards};
 pub use choosing::{Addresses, choose_address, choose_second_address};
 pub use mounts::{Mount, Table};
+#[doc(hidden)]
+pub use path::find;
 pub use routes::routes;
 
 /// Binaries without which there are no containers, by the Debian package that brings each.

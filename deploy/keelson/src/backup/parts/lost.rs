@@ -5,12 +5,14 @@ use std::collections::BTreeMap;
 use futures::StreamExt as _;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
 use keelson_cli::{Error, Result, output, say};
+use keelson_client::local_volumes::image_mode;
 use keelson_client::storage::volume_name;
-use keelson_client::{DeleteOptions, ListOptions, reference};
+use keelson_client::{DeleteOptions, ListOptions, Patch, reference};
 use keelson_copier::Job;
+use keelson_objects::storage::sized::{self, ROLL_BACK_TO};
 use keelson_supervisor::backup::volumes::copier::Agent;
 use keelson_supervisor::backup::volumes::{Contents, Record};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::plan;
 use super::target::{Target, request};
@@ -80,10 +82,15 @@ async fn one(
         return Ok(());
     }
     let present = target.volumes.get(name);
-    let volume = plan::placed(present.unwrap_or(&record.volume), node, reference(claim))?;
+    let recorded = target.volume_for(claim, record).await?;
+    let mut volume = plan::placed(present.unwrap_or(&recorded), node, reference(claim))?;
     if agent.run(&record.title(), &Job::Has { name: name.to_owned() }, &mut []).await? {
         say!("{}: {node_name} has its directory, which stays as it is", record.title());
     } else {
+        target.size_image(&mut volume, record, target.home(name, record)).await?;
+        if image_mode(&volume).is_some() {
+            reset_image(target, record, &volume).await?;
+        }
         target.set_restoring(name, true).await?;
         if let Err(error) = target.fill(agent, &volume, record).await {
             // The volume shows as lost again.
@@ -105,6 +112,17 @@ async fn one(
     }
     target.set_restoring(name, false).await?;
     move_pods(target, record, node_name).await
+}
+
+/// Withdraws what was asked of the lost image, so that no rollback replaces the restored data, and writes the new image's capacity.
+async fn reset_image(target: &Target<'_>, record: &Record, volume: &PersistentVolume) -> Result<()> {
+    let claims = target.client.namespaced::<PersistentVolumeClaim>(record.namespace());
+    let no_rollback = Patch::Merge(json!({"metadata": {"annotations": {ROLL_BACK_TO: null}}}));
+    request("annotate the claim", claims.patch(record.claim_name(), &no_rollback)).await?;
+    let annotations = Value::from_iter(sized::ANNOTATIONS.map(|key| (key, Value::Null)));
+    let capacity = volume.spec.as_ref().map(|spec| &spec.capacity);
+    let patch = json!({"metadata": {"annotations": annotations}, "spec": {"capacity": capacity}});
+    target.patch_volume(record.volume_name(), patch).await
 }
 
 /// Their node is lost, and would never confirm that they have ended.

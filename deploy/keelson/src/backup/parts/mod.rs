@@ -4,6 +4,7 @@
 //! finishes a restore that was interrupted.
 
 mod claim;
+mod images;
 mod lost;
 mod namespace;
 mod options;
@@ -67,7 +68,7 @@ async fn extract(objects: &Objects<'_>, record: &Record, directory: &Path, optio
     }
     let name = Path::new(&path).file_name().and_then(|name| name.to_str()).unwrap_or(TOP).to_owned();
     let restored = directory.join(&name);
-    let job = Job::Restore { key: record.key.clone(), snapshot, path, name };
+    let job = Job::Restore { key: record.key.clone(), snapshot, path, name, image: None };
     let mut repository = Repository::new(objects, &record.repository, Rights::Read);
     let is_new: bool = copier::run_here(&record.title(), &job, &mut repository, Some(directory)).await?;
     // It stays if another restore uses it.

@@ -4,11 +4,12 @@ use k8s_openapi::api::core::v1::{Node, ObjectReference, PersistentVolume, Persis
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use keelson_cli::{Error, Result};
 pub use keelson_client::local_volumes::node_of;
-use keelson_client::local_volumes::{affinity, path_on};
+use keelson_client::local_volumes::{affinity, image_mode, path_on};
 use keelson_client::storage::claim_behind;
 use keelson_objects::storage::backups::{LAST_BACKUP, RESTORING};
 use keelson_objects::storage::directories::{CREATE, NODE};
 use keelson_objects::storage::kept::UNDELETED_FROM;
+use keelson_objects::storage::sized::{self, OPERATION_FAILURE, ROLL_BACK_TO, SOURCE_NODE};
 use keelson_objects::storage::{BIND_COMPLETED, BOUND_BY_CONTROLLER, PROVISIONER, SELECTED_NODE, moves};
 
 pub fn name(metadata: &ObjectMeta) -> &str {
@@ -28,9 +29,10 @@ pub fn inherited(ObjectMeta { name, namespace, labels, annotations, .. }: Object
 pub fn placed(earlier: &PersistentVolume, node: &Node, claim: ObjectReference) -> Result<PersistentVolume> {
     let (mut metadata, mut spec) = (inherited(earlier.metadata.clone()), earlier.spec.clone().unwrap_or_default());
     let node_name = name(&node.metadata);
-    let path =
-        path_on(node, name(&metadata)).ok_or_else(|| Error::new(format!("the node {node_name} keeps no volumes")))?;
-    metadata.annotations.get_or_insert_default().retain(|key, _| !moves::ANNOTATIONS.contains(&key.as_str()));
+    let path = path_on(node, name(&metadata), image_mode(earlier))
+        .ok_or_else(|| Error::new(format!("the node {node_name} keeps no volumes")))?;
+    let stays = |key: &str| !moves::ANNOTATIONS.contains(&key) && !sized::ANNOTATIONS.contains(&key);
+    metadata.annotations.get_or_insert_default().retain(|key, _| stays(key));
     metadata.labels.get_or_insert_default().insert(NODE.to_owned(), node_name.to_owned());
     metadata.annotations.get_or_insert_default().insert(CREATE.to_owned(), "false".to_owned());
     spec.local.get_or_insert_default().path = path;
@@ -58,16 +60,26 @@ pub fn fit(volume: &mut PersistentVolume, claim: &PersistentVolumeClaim, backup:
     annotations.insert(RESTORING.to_owned(), backup.to_owned());
     let (spec, asked) = (volume.spec.get_or_insert_default(), claim.spec.clone().unwrap_or_default());
     spec.capacity = asked.resources.and_then(|resources| resources.requests);
-    (spec.access_modes, spec.storage_class_name) = (asked.access_modes, asked.storage_class_name);
+    spec.access_modes = asked.access_modes;
 }
 
 /// Returns a claim like `earlier` that has no volume yet.
+///
+/// Its data source stays, because the field is immutable and its manifest must still apply. It has no effect once a volume is named.
 pub fn unbound(earlier: &PersistentVolumeClaim, new_name: &str) -> PersistentVolumeClaim {
     let mut metadata = inherited(earlier.metadata.clone());
     let is_copy = metadata.name.replace(new_name.to_owned()).as_deref() != Some(new_name);
     // By its labels and annotations, an operator or Helm would take a copy for its own.
     metadata.labels.take_if(|_| is_copy);
-    let of_binding = [BIND_COMPLETED, BOUND_BY_CONTROLLER, SELECTED_NODE, UNDELETED_FROM];
+    let of_binding = [
+        BIND_COMPLETED,
+        BOUND_BY_CONTROLLER,
+        SELECTED_NODE,
+        UNDELETED_FROM,
+        SOURCE_NODE,
+        ROLL_BACK_TO,
+        OPERATION_FAILURE,
+    ];
     let stays = |key: &str| if is_copy { key == PROVISIONER } else { !of_binding.contains(&key) };
     metadata.annotations.get_or_insert_default().retain(|key, _| stays(key));
     PersistentVolumeClaim { metadata, spec: earlier.spec.clone(), status: None }

@@ -5,8 +5,10 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
+use k8s_openapi::api::storage::v1::StorageClass;
 use keelson_cli::{Error, Result, in_time, retry, say};
-use keelson_client::storage::{claim_of, volume_name};
+use keelson_client::local_volumes::shape;
+use keelson_client::storage::{claim_of, class_of_claim, volume_name};
 use keelson_client::{Client, ListOptions, Patch, reference};
 use keelson_copier::Job;
 use keelson_objects::storage::backups::RESTORING;
@@ -20,8 +22,9 @@ use keelson_supervisor::cluster::{Cluster, Layout};
 use serde_json::{Value, json};
 
 use super::options::Options;
-use super::plan;
+use super::{images, plan};
 use crate::backup::trial;
+use crate::volume::room;
 
 pub const API_TIMEOUT: Duration = Duration::from_secs(60);
 pub const POLL: Duration = Duration::from_millis(200);
@@ -120,10 +123,10 @@ impl<'a> Target<'a> {
         Ok(agent.run::<Option<String>>(&record.title(), &job, &mut []).await?.filter(|to| self.nodes.contains(to)))
     }
 
-    /// Gives the volume its directory with the record's data, unless it has one.
+    /// Gives the volume its directory or image with the record's data, unless it has one.
     pub async fn fill(&self, agent: &Agent, volume: &PersistentVolume, record: &Record) -> Result<()> {
         let (name, snapshot) = (plan::name(&volume.metadata).to_owned(), self.options.snapshot_of(record)?);
-        let job = Job::Restore { key: record.key.clone(), snapshot, path: String::new(), name };
+        let job = Job::Restore { key: record.key.clone(), snapshot, path: String::new(), name, image: shape(volume) };
         agent
             .run::<bool>(&record.title(), &job, &mut [Repository::new(self.objects, &record.repository, Rights::Read)])
             .await?;
@@ -184,6 +187,26 @@ impl<'a> Target<'a> {
         Ok(None)
     }
 
+    /// Returns the record's volume in the claim's class, which may be another than at the time of the backup.
+    pub async fn volume_for(&self, claim: &PersistentVolumeClaim, record: &Record) -> Result<PersistentVolume> {
+        images::require_same_mode(&record.volume, claim)?;
+        let mut volume = record.volume.clone();
+        volume.spec.get_or_insert_default().storage_class_name = class_of_claim(claim).map(str::to_owned);
+        if let Some(name) = class_of_claim(claim).filter(|name| !name.is_empty()) {
+            let class = request("read the claim's StorageClass", self.client.all::<StorageClass>().find(name)).await?;
+            images::follow_class(&mut volume, class.as_ref().map(|class| class.provisioner.as_str()));
+        }
+        Ok(volume)
+    }
+
+    /// Makes an image large enough for the record's data, and fails unless its node has room for it. A directory stays as it is.
+    pub async fn size_image(&self, volume: &mut PersistentVolume, record: &Record, home: &str) -> Result<()> {
+        images::grow_to_hold(volume, &record.volume);
+        let Some((image, node)) = shape(volume).zip(plan::node_of(volume)) else { return Ok(()) };
+        let remedy = format!("remove the cause, or choose another node with --move {home}=NODE");
+        room::require(&self.client, node, plan::name(&volume.metadata), image, &remedy).await
+    }
+
     /// Returns a new volume that is reserved for `claim`, and the agent of its node.
     pub async fn reserve(
         &self,
@@ -200,10 +223,12 @@ impl<'a> Target<'a> {
                 self.reach(plan::node_of(volume).unwrap_or_default()).await.map_err(|error| error.hint(give_up))?;
             return Ok((volume.clone(), agent));
         }
-        let ((node, agent), mut volume) = (self.reach(self.destination(home)).await?, record.volume.clone());
+        let mut volume = self.volume_for(claim, record).await?;
+        let (node, agent) = self.reach(self.destination(home)).await?;
         volume.metadata.name = Some(format!("restored-{:016x}", rand::random::<u64>()));
         plan::fit(&mut volume, claim, self.backup);
-        let volume = plan::placed(&volume, &node, plan::reservation(claim))?;
+        let mut volume = plan::placed(&volume, &node, plan::reservation(claim))?;
+        self.size_image(&mut volume, record, home).await?;
         Ok((request("create a volume", self.client.all::<PersistentVolume>().create(&volume)).await?, agent))
     }
 }
