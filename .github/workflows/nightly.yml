@@ -49,7 +49,7 @@ jobs:
       matrix:
         scenarios:
           - thousand-power-cuts machine-power-cuts every-file-damaged
-          - five-machines seeded-sequences chosen-sequences postgres-backups postgres-moves
+          - five-machines seeded-sequences chosen-sequences postgres-backups postgres-moves postgres-sized
           - hundred-rollouts twenty-failovers ipv6-alone ipv6-servers
           - slow-disk starved-cpu limits-tenfold
           - acme-interrupted-at-each-step acme-obstacles-and-shares

@@ -8,6 +8,7 @@ use keelson_client::Client;
 use keelson_client::events::EventRecorder;
 use keelson_client::informer::Informer;
 use keelson_process::Process;
+use nodeagent_volumes::sized::Images;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
 
@@ -20,6 +21,7 @@ use crate::policy_gate::PolicyGate;
 use crate::probes::tally::Tally;
 use crate::retry::rejections::Rejections;
 use crate::runtime::Runtime;
+use crate::volumes::directories::Directories;
 use crate::volumes::provision::Provision;
 use crate::volumes::tokens::Tokens;
 
@@ -69,6 +71,15 @@ impl Context {
             provision: Arc::default(),
             lacks_inodes: Arc::default(),
         }
+    }
+
+    pub(crate) fn directories(&self) -> Directories {
+        Directories::new(&self.node.root_dir, &self.node.name)
+    }
+
+    /// Returns the images of the node's sized volumes.
+    pub(crate) fn images(&self) -> Images {
+        self.provision.images(&self.directories())
     }
 
     pub fn is_shutting_down(&self) -> bool {

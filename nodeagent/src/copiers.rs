@@ -1,10 +1,13 @@
-//! Starts the processes that read and write volumes for backups, restores and moves.
+//! Starts the processes that read and write volumes for backups, restores, moves and snapshots.
 
 use std::io;
 use std::os::fd::OwnedFd;
-use std::path::Path;
 use std::process::Stdio;
+use std::time::Duration;
 
+use keelson_copier::frame;
+use keelson_process::BoxError;
+use nodeagent_volumes::moves::Notice;
 use tokio::net::UnixStream;
 use tokio::process::{Child, Command};
 
@@ -16,6 +19,8 @@ use crate::volumes::claimed;
 
 /// A copier's output is passed on in pieces of this size. The allocator would map larger buffers anew each time.
 pub const PIECE_BYTES: usize = 48 << 10;
+/// A copier that gets nowhere for this long hangs, most likely on a disk.
+pub const STALL_TIMEOUT: Duration = Duration::from_secs(300);
 
 pub struct Copier {
     /// The process is killed when this is dropped.
@@ -27,13 +32,29 @@ pub struct Copier {
 }
 
 impl Copier {
-    /// Runs the agent's own binary with this first argument, for the volumes in `folder`.
-    pub fn start(argument: &str, folder: &Path) -> io::Result<Copier> {
+    /// Runs the agent's own binary with this first argument, for the volumes of this node.
+    pub fn start(argument: &str, context: &Context) -> io::Result<Copier> {
+        let pool = context.images().pool;
         let ((peer, output), (control, input)) = (socket_pair()?, socket_pair()?);
         let mut command = Command::new("/proc/self/exe");
-        command.arg0("nodeagent").arg(argument).arg(folder).stdin(input).stdout(output).kill_on_drop(true);
+        command.arg0("nodeagent").arg(argument).arg(pool.folder).arg(serde_json::to_string(&pool.reserve)?);
+        command.stdin(input).stdout(output).kill_on_drop(true);
         // The library writes times in the local zone, and a change of that would make each directory differ from its last backup.
         Ok(Copier { process: command.env("TZ", "UTC0").spawn()?, peer, control })
+    }
+}
+
+/// Waits until the copier of a move or a conversion has done what it was told. `progress` gets the bytes sent, and their total.
+pub async fn await_done(control: &mut UnixStream, mut progress: impl FnMut(u64, u64)) -> Result<(), BoxError> {
+    loop {
+        let notice = tokio::time::timeout(STALL_TIMEOUT, frame::receive(&mut *control))
+            .await
+            .map_err(|_| "the copy makes no progress")?;
+        match notice.map_err(|_| "the source's copier has died")?.0 {
+            Notice::Done => return Ok(()),
+            Notice::Failed(why) => return Err(why.into()),
+            Notice::Progress { sent, total } => progress(sent, total),
+        }
     }
 }
 

@@ -5,8 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
-use k8s_openapi::api::core::v1::PersistentVolume;
+use k8s_openapi::api::core::v1::{ObjectReference, PersistentVolume};
 use keelson_client::informer::{Informer, InformerOptions};
+use keelson_client::local_volumes::image_mode;
+use keelson_client::storage::claim_of;
 use keelson_client::{Patch, reference};
 use keelson_objects::storage::damage::{DATA_LOST, DATA_PRESENT};
 use keelson_objects::storage::directories::{FINALIZER, NODE};
@@ -103,7 +105,7 @@ async fn watch_room(
 }
 
 /// The event comes first, because the change of the volume ends this future.
-async fn end_period(context: &Context, volume: &PersistentVolume) {
+pub async fn end_period(context: &Context, volume: &PersistentVolume) {
     let message = "The data of the deleted claim is erased early, because its disk is short of room";
     context.recorder.warning(&reference(volume), "ErasedForRoom", message);
     let metadata = json!({"resourceVersion": volume.metadata.resource_version, "annotations": {KEEP_DELETED: "0"}});
@@ -134,7 +136,7 @@ async fn check(
                 objects().for_each(|object| context.recorder.normal(&object, DATA_PRESENT, message.clone()));
             }
             Ok(()) => {}
-            Err(provision::Error::Restoring(_) | provision::Error::Moving) => {
+            Err(provision::Error::Restoring(_) | provision::Error::Moving | provision::Error::Busy(_)) => {
                 lost.extend(reported.map(|at| (name, at)))
             }
             Err(error @ provision::Error::Lost { .. }) => {
@@ -148,6 +150,9 @@ async fn check(
             Err(error) => {
                 is_done = false;
                 tracing::warn!(volume = name, %error, "cannot provide a volume's directory, trying again");
+                if image_mode(volume).is_some() {
+                    context.recorder.warning(&subject(volume), "VolumeUnavailable", error.to_string());
+                }
                 lost.extend(reported.map(|at| (name, at)));
             }
         }
@@ -156,8 +161,13 @@ async fn check(
     is_done && lost.is_empty()
 }
 
+/// Returns what an event about the volume refers to: its claim, which its users can see.
+pub fn subject(volume: &PersistentVolume) -> ObjectReference {
+    claim_of(volume).cloned().unwrap_or_else(|| reference(volume))
+}
+
 /// The data of one that no claim has any more may go.
-fn is_wanted(volume: &PersistentVolume) -> bool {
+pub fn is_wanted(volume: &PersistentVolume) -> bool {
     match volume.status.as_ref().and_then(|status| status.phase.as_deref()) {
         Some("Bound") => true,
         Some("Released" | "Failed" | "Available") => false,

@@ -1,4 +1,4 @@
-//! Interrupts pods for a backup, by their hooks or by a pause, and sees to it that they go on.
+//! Interrupts pods for a backup or a snapshot, by their hooks or by a pause, and sees to it that they go on.
 //!
 //! The copier and the agent each end a pause at its deadline, so either may hang or die. What has to be undone is also written down
 //! before it is done, for the next agent if both die.
@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use keelson_files::Volatile;
+use keelson_objects::storage::sized;
 use nodeagent_volumes::freezer::Freezer;
 use serde::{Deserialize, Serialize};
 use tokio::sync::OwnedSemaphorePermit;
@@ -108,10 +109,16 @@ impl Interruption {
         Interruption { context, pods, folder, record, sandboxes: Vec::new(), undo: Undo::default(), timer: None }
     }
 
-    /// Returns whether a pre hook has run.
-    pub async fn begin(&mut self, volumes: &[String], over: &CancellationToken) -> Result<bool, String> {
+    /// Takes the right to interrupt the pods of these volumes.
+    pub async fn hold(&mut self, volumes: &[String], over: &CancellationToken) -> Result<(), String> {
         let acquired = over.run_until_cancelled(tokio::time::timeout(hooks::MAX_TIMEOUT, self.acquire(volumes))).await;
         self.sandboxes = acquired.and_then(Result::ok).ok_or("another backup keeps its pods busy")??;
+        Ok(())
+    }
+
+    /// Holds the pods and runs their pre hooks. Returns whether one has run.
+    pub async fn begin(&mut self, volumes: &[String], over: &CancellationToken) -> Result<bool, String> {
+        self.hold(volumes, over).await?;
         let mut pre_hooks = Vec::new();
         let mut post_hooks = Vec::new();
         for (sandbox, _) in &self.sandboxes {
@@ -134,7 +141,8 @@ impl Interruption {
         for sandbox in sandboxes.into_iter().filter(|sandbox| sandbox.ready) {
             let mounted =
                 links_of(&sandbox.directory).map_err(|error| format!("cannot list a pod's volumes: {error}"))?;
-            if volumes.iter().any(|name| mounted.contains(&self.folder.join(name))) {
+            let mut paths = volumes.iter().flat_map(|name| [name.clone(), sized::relative_path(name)]);
+            if paths.any(|path| mounted.contains(&self.folder.join(path))) {
                 let permit = self.context.runtime.pauses().turns.acquire(&sandbox.id).await;
                 acquired.push((sandbox, permit));
             }

@@ -5,7 +5,7 @@ mod interruption;
 
 use std::io;
 
-use keelson_copier::{ARGUMENT, frame};
+use keelson_copier::frame;
 use nodeagent_volumes::agent::Request;
 use serde_json::json;
 use tokio::net::UnixStream;
@@ -14,21 +14,26 @@ use tokio_util::sync::CancellationToken;
 use crate::context::Context;
 use crate::copiers::{Copier, retry_mounts};
 use crate::pods::dispatcher::Directory;
-use crate::volumes::directories::Directories;
 use interruption::Interruption;
 
 pub use interruption::Abandoned;
 
-/// Starts a copier, which lives until `over` is cancelled. Returns the socket on which it expects `keelson`.
-pub fn start_copier(context: Context, pods: Directory, over: CancellationToken) -> io::Result<UnixStream> {
-    let folder = Directories::new(&context.node.root_dir, &context.node.name).folder();
-    let Copier { process: mut copier, peer: keelson, control: mut requests } = Copier::start(ARGUMENT, &folder)?;
+/// Starts a copier with this first argument, which lives until `over` is cancelled. Returns the socket on which it expects its job.
+pub fn start_copier(
+    argument: &str,
+    context: Context,
+    pods: Directory,
+    over: CancellationToken,
+) -> io::Result<UnixStream> {
+    let folder = context.directories().folder();
+    let Copier { process: mut copier, peer: keelson, control: mut requests } = Copier::start(argument, &context)?;
     let mut interruption = Interruption::new(context.clone(), pods.clone(), folder);
     tokio::spawn(async move {
         // A hook that has begun is waited for, since its post hook must come after it.
         while let Some(Ok((request, _))) = over.run_until_cancelled(frame::receive(&mut requests)).await {
             let reply = match request {
                 Request::Begin(volumes) => json!(interruption.begin(&volumes, &over).await),
+                Request::Hold(volumes) => json!(interruption.hold(&volumes, &over).await),
                 Request::Pause(longest) => json!(interruption.pause(longest)),
                 Request::End => json!(interruption.end().await),
                 Request::Restored => {

@@ -3,7 +3,7 @@
 use std::io;
 
 use k8s_openapi::api::core::v1::PersistentVolume;
-use keelson_client::local_volumes::node_of;
+use keelson_client::local_volumes::{image_mode, node_of};
 use keelson_copier::frame;
 use keelson_objects::storage::moves::State;
 use nodeagent_volumes::moves::{ARGUMENT, Role, Transit};
@@ -16,13 +16,12 @@ use crate::context::Context;
 use crate::copiers::Copier;
 use crate::machine::pressure::Readings;
 use crate::untrusted::{FILE_SYSTEM_TIMEOUT, blocking, blocking_within, remove_tree};
-use crate::volumes::directories::Directories;
 
 /// Bounds the receiver processes. Most are idle while a drain waits for their pods.
 static RECEIVERS: Semaphore = Semaphore::const_new(128);
 
-/// Asks the API server whether this volume is moving from the caller to this node.
-pub async fn authorize(context: &Context, caller: &str, name: &str, id: &str) -> Result<(), Status> {
+/// Asks the API server whether this volume is moving from the caller to this node, and returns it.
+pub async fn authorize(context: &Context, caller: &str, name: &str, id: &str) -> Result<PersistentVolume, Status> {
     let volume = match context.client.all::<PersistentVolume>().get(name).await {
         Err(error) if !error.is_forbidden() && !error.is_not_found() => {
             return Err(Status::unavailable(error.to_string()));
@@ -30,7 +29,7 @@ pub async fn authorize(context: &Context, caller: &str, name: &str, id: &str) ->
         found => found.unwrap_or_default(),
     };
     if volume.metadata.name.as_deref() == Some(name) && is_expected(&volume, caller, &context.node.name, id) {
-        return Ok(());
+        return Ok(volume);
     }
     Err(Status::permission_denied("the target knows of no such move"))
 }
@@ -41,16 +40,24 @@ fn is_expected(volume: &PersistentVolume, from: &str, to: &str, id: &str) -> boo
 }
 
 /// Starts a receiver, which lives until `over` is cancelled. Returns the socket on which it expects the sender.
-pub async fn start_receiver(context: &Context, name: String, over: CancellationToken) -> io::Result<UnixStream> {
+pub async fn start_receiver(
+    context: &Context,
+    volume: &PersistentVolume,
+    over: CancellationToken,
+) -> io::Result<UnixStream> {
     let permit = RECEIVERS.try_acquire().map_err(|_| io::Error::other("the node receives too many volumes"))?;
-    let folder = Directories::new(&context.node.root_dir, &context.node.name).folder();
-    let measured = folder.clone();
-    let measure = move || crate::private_directory::ensure(&measured).and_then(|()| Readings::of_disk(&measured));
-    let size = blocking_within(&format!("the disk for {name}"), FILE_SYSTEM_TIMEOUT, measure).await??.disk.whole;
+    let (name, is_image) = (volume.metadata.name.clone().unwrap_or_default(), image_mode(volume).is_some());
+    let pool = context.images().pool;
+    let prepare = move || {
+        crate::private_directory::ensure(&pool.folder)?;
+        let size = Readings::of_disk(&pool.folder)?.disk.whole;
+        io::Result::Ok((if is_image { pool.create()? } else { pool.folder }, size))
+    };
+    let (folder, size) = blocking_within(&format!("the disk for {name}"), FILE_SYSTEM_TIMEOUT, prepare).await??;
     let reserve = context.provision.disk_threshold.get().map_or(0, |threshold| threshold.of(size));
     let workspace = Transit::new(&folder).workspace();
-    let Copier { mut process, peer, control } = Copier::start(ARGUMENT, &folder)?;
-    frame::send(control, &Role::Receive { name, workspace: workspace.clone(), reserve }, &[]).await?;
+    let Copier { mut process, peer, control } = Copier::start(ARGUMENT, context)?;
+    frame::send(control, &Role::Receive { name, workspace: workspace.clone(), reserve, is_image }, &[]).await?;
     tokio::spawn(async move {
         over.run_until_cancelled(process.wait()).await;
         let _ = process.kill().await;

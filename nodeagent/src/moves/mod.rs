@@ -89,10 +89,11 @@ async fn settle(mover: &Mover, volume: &Arc<PersistentVolume>, state: &State) ->
 async fn sweep(mover: &Mover) {
     let mut changes = mover.volumes.subscribe_to(|volume| State::of(&volume.metadata.annotations) != State::default());
     loop {
-        let (transit, volumes) = (Transit::new(&mover.directories.folder()), mover.volumes.clone());
+        let (pool, volumes) = (mover.context.images().pool, mover.volumes.clone());
         let generation_of =
             move |name: &str| Some(State::of(&volumes.get("", name)?.metadata.annotations).generation());
-        if let Err(error) = blocking(move || transit.sweep(generation_of)).await.flatten() {
+        let sweep = move || Transit::all(&pool)?.iter().try_for_each(|transit| transit.sweep(&generation_of));
+        if let Err(error) = blocking(sweep).await.flatten() {
             tracing::warn!(%error, "cannot remove an old copy of a volume");
         }
         if changes.batch().await.is_none() {

@@ -3,15 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod};
+use k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use keelson_client::informer::Informer;
-use keelson_client::local_volumes::annotate;
-use keelson_client::storage::claim_of;
+use keelson_client::local_volumes::{annotate, image_mode};
 use keelson_copier::frame;
 use keelson_objects::storage::moves::{Move, REPORT, Report, Stage, State};
 use keelson_process::supervision::caught;
 use keelson_process::{Backoff, BoxError};
-use nodeagent_volumes::moves::{ARGUMENT, Command, Departure, Notice, Role, Transit};
+use nodeagent_volumes::moves::{ARGUMENT, Command, Departure, Role};
 use serde_json::json;
 use tokio::net::UnixStream;
 use tokio::sync::watch;
@@ -19,11 +18,10 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::link::Uplink;
 use crate::context::Context;
-use crate::copiers::Copier;
+use crate::copiers::{Copier, await_done};
 use crate::pods::dispatcher::Directory;
-use crate::spec;
 use crate::untrusted::blocking;
-use crate::volumes::claimed;
+use crate::volume_users::fence_if_unused;
 use crate::volumes::directories::Directories;
 use crate::volumes::provision::Fence;
 
@@ -33,8 +31,6 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_sec
 const MAX_LIVE_PASSES: u32 = 6;
 /// While the pods go on running, a further pass follows after this time, or after ten times the length of the last.
 const MIN_PASS_INTERVAL: Duration = Duration::from_secs(15);
-/// A sender that gets nowhere for this long hangs, most likely on a disk.
-const STALL_TIMEOUT: Duration = Duration::from_secs(300);
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 const POLL: Duration = Duration::from_millis(100);
 
@@ -132,7 +128,7 @@ impl Transfer {
         context.provision.ensure(&context.client, directories, &volume).await?;
         nodes.synced().await;
         let target = nodes.get("", &self.current.to).ok_or("the target is not in the cluster")?;
-        let Copier { process: _process, peer, mut control } = Copier::start(ARGUMENT, &directories.folder())?;
+        let Copier { process: _process, peer, mut control } = Copier::start(ARGUMENT, context)?;
         // Each attempt has its own generation, so the copy of an earlier one is never taken for this one's.
         let now = jiff::Timestamp::now().as_microsecond().unsigned_abs();
         let generation = State::of(&volume.metadata.annotations)
@@ -144,13 +140,11 @@ impl Transfer {
             copied = self.copy(&mut control, generation) => copied?,
             Err(error) = uplink.relay(peer, &target, [&self.name, &self.current.id]) => return Err(error),
         };
-        let (transit, name, provision) =
-            (Transit::new(&directories.folder()), self.name.clone(), context.provision.clone());
-        let (uid, departure) =
-            (volume.metadata.uid.clone().unwrap_or_default(), Departure { generation, to: self.current.to.clone() });
+        let (directories, provision) = (directories.clone(), context.provision.clone());
+        let departure = Departure { generation, to: self.current.to.clone() };
         // The thread outlives a cancellation, so it holds the fence and tells of the outcome.
         let commit = move || {
-            let left = transit.leave(&name, &uid, &departure);
+            let left = directories.leave(&volume, &departure);
             drop(fence);
             provision.departed.notify_one();
             left
@@ -160,7 +154,8 @@ impl Transfer {
 
     /// Returns when the target has all of the volume, with the fence that keeps it from changing here.
     async fn copy(&self, control: &mut UnixStream, generation: u64) -> Result<Fence, BoxError> {
-        frame::send(&mut *control, &Role::Send { name: self.name.clone() }, &[]).await?;
+        let is_image = image_mode(&self.volume).is_some();
+        frame::send(&mut *control, &Role::Send { name: self.name.clone(), is_image }, &[]).await?;
         let mut last = Duration::MAX;
         for _ in 0..MAX_LIVE_PASSES {
             let before = std::mem::replace(&mut last, self.command(control, Command::Pass).await?);
@@ -175,6 +170,10 @@ impl Transfer {
                 Err(_) => last = self.command(control, Command::Pass).await?,
             }
         };
+        if is_image {
+            let (images, name) = (self.mover.context.images(), self.name.clone());
+            blocking(move || images.flush(&name).and_then(|()| images.detach(&name))).await??;
+        }
         let took = self.command(control, Command::Finish(generation)).await?;
         tracing::info!(volume = self.name, to = self.current.to, last_pass_ms = took.as_millis(), "copied a volume");
         Ok(fence)
@@ -186,56 +185,24 @@ impl Transfer {
         let mut next_report = begun;
         // A sender that has ended has said why before.
         let _ = frame::send(&mut *control, &command, &[]).await;
-        loop {
-            let notice = timeout(STALL_TIMEOUT, frame::receive(&mut *control))
-                .await
-                .map_err(|_| "the copy makes no progress")?;
-            match notice.map_err(|_| "the source's copier has died")?.0 {
-                Notice::Done => return Ok(begun.elapsed()),
-                Notice::Failed(why) => return Err(why.into()),
-                Notice::Progress { sent, total } => {
-                    if Instant::now() >= next_report && *self.stage.borrow() != Stage::Ready {
-                        next_report = Instant::now() + REPORT_INTERVAL;
-                        self.stage.send_replace(Stage::Copying { sent, total });
-                    }
-                }
+        let report = |sent, total| {
+            if Instant::now() >= next_report && *self.stage.borrow() != Stage::Ready {
+                next_report = Instant::now() + REPORT_INTERVAL;
+                self.stage.send_replace(Stage::Copying { sent, total });
             }
-        }
+        };
+        await_done(control, report).await.map(|()| begun.elapsed())
     }
 
     /// Waits until the volume's pods are to stop and have ended, and keeps further ones from it.
     async fn fence_when_unused(&self) -> std::io::Result<Fence> {
         loop {
-            if self.is_stopping() && !self.is_used().await? {
-                let fence = self.mover.context.provision.fence(&self.name);
-                // A pod may have got the volume just before the fence.
-                if !self.is_used().await? {
-                    return Ok(fence);
-                }
+            if let Some((volume, _)) = self.latest().filter(|(_, state)| state.holds_pods())
+                && let Some(fence) = fence_if_unused(&self.mover.context, &self.mover.pods, &volume).await?
+            {
+                return Ok(fence);
             }
             sleep(POLL).await;
         }
-    }
-
-    /// Returns true if a pod has the volume or is about to get it. One that was deleted by force is known only by its directory.
-    async fn is_used(&self) -> std::io::Result<bool> {
-        let Some((volume, _)) = self.latest() else { return Ok(true) };
-        let is_released = volume.status.as_ref().is_some_and(|status| status.phase.as_deref() == Some("Released"));
-        let claim = claim_of(&volume).filter(|_| !is_released).cloned().unwrap_or_default();
-        let has_claim = |pod: &Arc<Pod>| {
-            pod.metadata.namespace == claim.namespace && claimed::claims(pod).any(|(_, name)| Some(name) == claim.name)
-        };
-        let (ended, others): (Vec<_>, Vec<_>) = self.mover.pods.all().into_iter().partition(|pod| spec::has_ended(pod));
-        if others.iter().any(has_claim) {
-            return Ok(true);
-        }
-        // Others than this agent can set a pod's phase, so an ended pod counts until its sandbox has stopped.
-        let sandboxes = self.mover.context.runtime.sandboxes().await.map_err(std::io::Error::other)?;
-        let is_over = |uid: &String| {
-            ended.iter().any(|pod| spec::uid(pod) == uid)
-                && !sandboxes.iter().any(|sandbox| sandbox.ready && sandbox.pod.uid == *uid)
-        };
-        let directories = self.mover.directories.clone();
-        Ok(!blocking(move || directories.users(&volume)).await??.iter().all(is_over))
     }
 }

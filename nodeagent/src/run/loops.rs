@@ -28,8 +28,7 @@ use crate::pods::dispatcher::{self, Directory};
 use crate::pods::message::Message;
 use crate::shutdown::Warden;
 use crate::usage::Meter;
-use crate::volumes::directories::Directories;
-use crate::{cri, local_volumes, server};
+use crate::{cri, local_volumes, overuse, server, sized};
 
 /// The state that the agent's loops share.
 pub struct Loops {
@@ -109,10 +108,10 @@ impl Loops {
         Ok(())
     }
 
-    /// Registers CSI drivers, moves local volumes, and removes those that have been released.
+    /// Registers CSI drivers, moves local volumes, maintains sized ones, and removes those that have been released.
     async fn maintain_volumes(&self, identity: TlsFiles) -> Result<(), Error> {
         let context = &self.context;
-        let directories = Directories::new(&context.node.root_dir, &context.node.name);
+        let directories = context.directories();
         let drivers = || context.csi.run(self.nodes.clone(), &context.process.shutdown);
         if let Some(threshold) = self.budget.thresholds.disk_available {
             context.provision.disk_threshold.get_or_init(|| threshold);
@@ -126,12 +125,27 @@ impl Loops {
             volumes: volumes.clone(),
             uplink: Uplink::new(identity, self.options.volume_move_rate.value().unsigned_abs()),
         });
+        let sized = Arc::new(sized::Shared {
+            context: context.clone(),
+            pods: self.directory.clone(),
+            nodes: self.nodes.clone(),
+            volumes: volumes.clone(),
+            contents: Default::default(),
+            thresholds: self.budget.thresholds,
+        });
+        let upkeep = async {
+            tokio::join!(
+                moves::run(mover),
+                sized::run(sized),
+                supervised!("volume-use", overuse::run(context, &volumes))
+            )
+        };
         let removal =
             || local_volumes::run(volumes.clone(), context.clone(), directories.clone(), self.budget.thresholds);
         tokio::try_join!(
             named("the registration of CSI drivers", supervised!("csi-registration", drivers())),
             named("the removal of volumes", supervised!("volume-removal", removal())),
-            context.process.shutdown.token().run_until_cancelled(moves::run(mover)).map(Ok),
+            context.process.shutdown.token().run_until_cancelled(upkeep).map(Ok),
         )?;
         Ok(())
     }

@@ -33,8 +33,9 @@ impl Space {
         let mut space = Space::default();
         let Some(top) = if_found(Handle::open_unfollowed(directory))? else { return Ok(space) };
         untrusted::walk(&top, Mounts::Skip, |file, _| {
-            // In units of 512 bytes, whatever the file system's own are.
-            space.bytes += file.metadata().blocks() * 512;
+            // Blocks have 512 bytes, whatever the file system's own are. The names of a file share them.
+            let names = if file.metadata().is_dir() { 1 } else { file.metadata().nlink().max(1) };
+            space.bytes += (file.metadata().blocks() * 512).div_ceil(names);
             space.inodes += 1;
             Ok(())
         })?;

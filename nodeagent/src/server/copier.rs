@@ -24,7 +24,11 @@ impl Volumes for NodeService {
 
     async fn copy(&self, request: Request<Streaming<Piece>>) -> Result<Response<Pieces>, Status> {
         let over = self.context.process.shutdown.token().child_token();
-        connect(request, backups::start_copier(self.context.clone(), self.directory.clone(), over.clone()), over)
+        connect(
+            request,
+            backups::start_copier(keelson_copier::ARGUMENT, self.context.clone(), self.directory.clone(), over.clone()),
+            over,
+        )
     }
 }
 
@@ -42,9 +46,9 @@ impl Moves for PeerService {
     async fn receive(&self, request: Request<Streaming<Piece>>) -> Result<Response<Pieces>, Status> {
         let [name, id] = moves::METADATA.map(|key| request.metadata().get(key)?.to_str().ok().map(str::to_owned));
         let (name, id) = name.zip(id).ok_or_else(|| Status::invalid_argument("the call names no move"))?;
-        moves::authorize(&self.context, &self.caller, &name, &id).await?;
+        let volume = moves::authorize(&self.context, &self.caller, &name, &id).await?;
         let over = self.context.process.shutdown.token().child_token();
-        connect(request, moves::start_receiver(&self.context, name, over.clone()).await, over)
+        connect(request, moves::start_receiver(&self.context, &volume, over.clone()).await, over)
     }
 }
 

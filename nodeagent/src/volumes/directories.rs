@@ -7,11 +7,13 @@
 use std::path::{Path, PathBuf};
 
 use k8s_openapi::api::core::v1::PersistentVolume;
+use keelson_client::local_volumes::image_mode;
 use keelson_files::{Durable, Volatile};
 use keelson_objects::storage::directories::{FINALIZER, NODE, PROVISIONER};
 use keelson_objects::storage::moves::State;
-use keelson_objects::storage::{PROVISIONED_BY, VOLUME_PROTECTION};
+use keelson_objects::storage::{PROVISIONED_BY, VOLUME_PROTECTION, sized};
 use nodeagent_volumes::moves::{Departure, Transit};
+use nodeagent_volumes::sized::{Images, Pool, Slot};
 
 use super::{CLAIMS, Failure};
 use crate::untrusted::if_found;
@@ -52,16 +54,50 @@ impl Directories {
         says(&metadata.annotations, PROVISIONED_BY, PROVISIONER) && says(&metadata.labels, NODE, &self.node)
     }
 
-    /// Returns the volume's directory, or `None` if its name could escape the folder: it has a slash, or only dots.
+    /// Returns the volume's path, or `None` if its name could escape the folder: it has a slash, or only dots.
     fn path(&self, volume: &PersistentVolume) -> Option<PathBuf> {
         let name = volume.metadata.name.as_deref()?;
         let is_plain = !name.contains('/') && name.chars().any(|letter| letter != '.');
-        is_plain.then(|| self.folder().join(name))
+        let relative = if image_mode(volume).is_some() { &sized::relative_path(name) } else { name };
+        is_plain.then(|| self.folder().join(relative))
+    }
+
+    /// Returns the node's images, for work that takes no room.
+    fn images(&self) -> Images {
+        Images { pool: Pool::new(&self.folder()) }
+    }
+
+    /// Returns `None` for an image on a node that has no pool.
+    fn transit(&self, volume: &PersistentVolume) -> std::io::Result<Option<Transit>> {
+        let parent = if image_mode(volume).is_some() { self.images().pool.root()? } else { Some(self.folder()) };
+        Ok(parent.as_deref().map(Transit::new))
+    }
+
+    /// Mounts the volume if it is an image, and returns whether its data is at its path.
+    pub(crate) fn provide(&self, volume: &PersistentVolume) -> std::io::Result<bool> {
+        let (images, [name, _]) = (self.images(), identity(volume));
+        match image_mode(volume).filter(|_| self.keeps(volume)) {
+            Some(mode) => images.finish_conversion(name).and_then(|()| images.attach(name, mode)),
+            None => volume
+                .spec
+                .as_ref()
+                .and_then(|spec| spec.local.as_ref())
+                .map_or(Ok(false), |local| std::fs::exists(&local.path)),
+        }
+    }
+
+    /// Gives up the volume's data for good. This commits a move.
+    pub(crate) fn leave(&self, volume: &PersistentVolume, departure: &Departure) -> std::io::Result<()> {
+        let [name, uid] = identity(volume);
+        if image_mode(volume).is_some() {
+            self.images().detach(name)?;
+        }
+        self.transit(volume)?.ok_or(std::io::ErrorKind::NotFound)?.leave(name, uid, departure)
     }
 
     /// Makes the directory unless it is there, and returns when it is on disk. The caller knows that the volume has had no data.
     pub fn ensure(&self, volume: &PersistentVolume) -> Result<(), Failure> {
-        let Some(path) = self.path(volume) else { return Ok(()) };
+        let Some(path) = self.path(volume).filter(|_| image_mode(volume).is_none()) else { return Ok(()) };
         let folder = self.folder();
         // The folder is private, so that other users of this machine reach the content only through pods.
         crate::private_directory::ensure(&folder).map_err(Failure::at("make", &folder))?;
@@ -78,9 +114,8 @@ impl Directories {
 
     /// Activates the copy that a move has brought here. Returns where the volume has gone, if a later move has taken it away.
     pub(crate) fn settle_move(&self, volume: &PersistentVolume) -> std::io::Result<Option<Departure>> {
-        let [name, uid] = [&volume.metadata.name, &volume.metadata.uid].map(|text| text.as_deref().unwrap_or_default());
-        let (transit, generation) =
-            (Transit::new(&self.folder()), State::of(&volume.metadata.annotations).generation());
+        let Some(transit) = self.transit(volume)? else { return Ok(None) };
+        let ([name, uid], generation) = (identity(volume), State::of(&volume.metadata.annotations).generation());
         if generation > 0 && self.keeps(volume) {
             transit.activate(name, generation)?;
         }
@@ -121,12 +156,21 @@ impl Directories {
         if has_left || !self.users(volume).map_err(Failure::at("list", &self.root))?.is_empty() {
             return Ok(false);
         }
-        let unfinished = self.folder().join(keelson_copier::UNFINISHED).join(path.file_name().unwrap_or_default());
-        for tree in [unfinished, path] {
+        // An interrupted conversion or cloning leaves a further copy under the volume's name.
+        let [name, _] = identity(volume);
+        for slot in [Slot::Converted, Slot::Snapshot, Slot::Volume] {
+            self.images().remove(&slot(name.to_owned())).map_err(Failure::at("remove", &path))?;
+        }
+        for tree in [self.folder().join(keelson_copier::UNFINISHED).join(name), self.folder().join(name)] {
             crate::untrusted::remove_tree(&tree).map_err(Failure::at("remove", &tree))?;
         }
         Ok(true)
     }
+}
+
+/// Returns a volume's name and UID.
+fn identity(volume: &PersistentVolume) -> [&str; 2] {
+    [&volume.metadata.name, &volume.metadata.uid].map(|text| text.as_deref().unwrap_or_default())
 }
 
 /// Returns the targets of the symlinks to one pod's claimed and CSI volumes.

@@ -13,6 +13,11 @@ pub fn has_user_namespaces() -> bool {
     is_at_least((6, 3)) && most.is_ok_and(|most| most.trim() != "0")
 }
 
+/// Returns true if the kernel is new enough to mount the images of sized volumes.
+pub(crate) fn mounts_images() -> bool {
+    is_at_least((5, 10))
+}
+
 /// Returns true if all GIDs are mapped for the agent. In a user namespace, such as a rootless container's, only some are.
 pub fn has_all_groups() -> bool {
     let map = std::fs::read_to_string("/proc/self/gid_map");

@@ -1,4 +1,4 @@
-//! Creates the directory of a volume once, and never an empty one instead of one that is gone.
+//! Creates the directory or the image of a volume once, and never an empty one instead of one that is gone.
 //!
 //! The node's disk cannot tell the two apart, since it may be new, or not mounted. So the PersistentVolume says it: the provisioner
 //! sets [`CREATE`] to `true`, and the agent sets it to `false` before any pod has the directory. To set it to `true` again is to
@@ -10,11 +10,14 @@ use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::PersistentVolume;
+use keelson_client::local_volumes::shape;
 use keelson_client::{Client, Patch};
 use keelson_objects::storage::backups::RESTORING;
 use keelson_objects::storage::damage::DATA_IS_GONE;
 use keelson_objects::storage::directories::CREATE;
 use keelson_objects::storage::moves::State;
+use keelson_objects::storage::sized;
+use nodeagent_volumes::sized::{Images, Pool, Reserve};
 use serde_json::json;
 use tokio::sync::{Notify, watch};
 
@@ -39,6 +42,8 @@ pub enum Error {
     Restoring(String),
     #[error("the volume is moving to another node")]
     Moving,
+    #[error("the volume is being {0}")]
+    Busy(&'static str),
     #[error("{0}")]
     Failed(String),
 }
@@ -90,13 +95,16 @@ impl Provision {
         let name = volume.metadata.name.clone().unwrap_or_default();
         let path = volume.spec.as_ref().and_then(|spec| spec.local.as_ref()).map(|local| local.path.clone());
         let path = path.unwrap_or_default();
+        if sized::State::of(&volume.metadata.annotations).operation.is_some() {
+            return Err(Error::Busy("rolled back or converted"));
+        }
         if self.fences.lock().iter().filter_map(Weak::upgrade).any(|fenced| *fenced == *name) {
             return Err(Error::Moving);
         }
-        let (looked_for, own, found) = (path.clone(), directories.clone(), volume.clone());
+        let (own, found) = (directories.clone(), volume.clone());
         // A move can be committed between any two of these calls.
         let inspect =
-            move || own.settle_move(&found).and_then(|_| Ok((std::fs::exists(looked_for)?, own.settle_move(&found)?)));
+            move || own.settle_move(&found).and_then(|_| Ok((own.provide(&found)?, own.settle_move(&found)?)));
         let inspected = blocking_within(&path, FILE_SYSTEM_TIMEOUT, inspect).await.flatten();
         let (exists, departure) = inspected.map_err(|error| Error::Failed(format!("cannot read {path}: {error}")))?;
         if departure.is_some() || State::of(&volume.metadata.annotations).left_for().is_some() {
@@ -108,10 +116,7 @@ impl Provision {
                 let backup = volume.metadata.annotations.as_ref().and_then(|all| all.get(RESTORING));
                 return Err(backup.cloned().map_or(Error::Lost { name, path }, Error::Restoring));
             }
-            let (directories, volume) = (directories.clone(), volume.clone());
-            let created = blocking_within(&path, FILE_SYSTEM_TIMEOUT, move || directories.ensure(&volume)).await;
-            let created = created.map_err(|error| Error::Failed(error.to_string()))?;
-            created.map_err(|failure| Error::Failed(failure.to_string()))?;
+            self.create(directories.clone(), volume.clone(), &path).await?;
         }
         self.known.send_if_modified(|known| known.as_mut().is_some_and(|known| known.insert(name.clone())));
         if annotation(volume) == Some("false") {
@@ -123,6 +128,31 @@ impl Provision {
             Err(error) if !error.is_forbidden() => Err(Error::Failed(format!("cannot annotate PV {name:?}: {error}"))),
             _ => Ok(()),
         }
+    }
+
+    async fn create(&self, directories: Directories, volume: PersistentVolume, path: &str) -> Result<(), Error> {
+        if volume.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(sized::SOURCE)) {
+            return Err(Error::Busy("copied from its source"));
+        }
+        let images = self.images(&directories);
+        let create = move || match shape(&volume).zip(volume.metadata.name.as_deref()) {
+            Some((shape, name)) => images.create(name, shape).and_then(|()| images.attach(name, shape.mode)).map(drop),
+            None => directories.ensure(&volume).map_err(std::io::Error::other),
+        };
+        blocking_within(path, FILE_SYSTEM_TIMEOUT, create)
+            .await
+            .flatten()
+            .map_err(|error| Error::Failed(error.to_string()))
+    }
+
+    /// Returns the node's images, which stay clear of the level at which their disk [is short](super::room::is_short).
+    pub fn images(&self, directories: &Directories) -> Images {
+        const MARGIN: f64 = 0.02;
+        let reserve = match self.disk_threshold.get().copied().unwrap_or(Amount::Bytes(0)) {
+            Amount::Bytes(bytes) => Reserve { bytes: bytes.saturating_add(bytes / 2), share: MARGIN },
+            Amount::Percent(percent) => Reserve { bytes: 0, share: percent / 100.0 * 1.5 + MARGIN },
+        };
+        Images { pool: Pool { folder: directories.folder(), reserve } }
     }
 
     /// Returns true if an empty directory may be created: the volume's [`CREATE`] annotation says so, or it has none and is
@@ -140,7 +170,7 @@ impl Provision {
 }
 
 /// Returns the value of the volume's [`CREATE`] annotation.
-fn annotation(volume: &PersistentVolume) -> Option<&str> {
+pub fn annotation(volume: &PersistentVolume) -> Option<&str> {
     volume.metadata.annotations.as_ref()?.get(CREATE).map(String::as_str)
 }
 

@@ -3,7 +3,6 @@
 use std::io;
 use std::os::fd::{AsFd as _, BorrowedFd};
 use std::os::unix::net::UnixStream;
-use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
 
@@ -14,18 +13,26 @@ use crate::agent::{Request, ask};
 use crate::kernel::yielding;
 use crate::link::Link;
 use crate::repository::{self, Snapshot};
+use crate::sized::{Images, Pool, snapshots};
 use crate::{backup, moves, restore};
 
 /// Returns `None` if the arguments ask for an agent.
 pub fn if_asked() -> Option<ExitCode> {
     let mut arguments = std::env::args_os().skip(1);
-    let role = arguments.next().filter(|first| first == ARGUMENT || first == moves::ARGUMENT)?;
-    let folder = arguments.next()?;
-    let serve = if role == ARGUMENT { serve } else { moves::serve };
+    let role = arguments.next()?;
+    let serve = match role.to_str()? {
+        ARGUMENT => serve,
+        moves::ARGUMENT => moves::serve,
+        snapshots::ARGUMENT => snapshots::serve,
+        _ => return None,
+    };
+    let folder = arguments.next()?.into();
+    let reserve = arguments.next().and_then(|json| serde_json::from_str(json.to_str()?).ok()).unwrap_or_default();
+    let images = Images { pool: Pool { folder, reserve } };
     // It has inherited the agent's protection. When memory is short, a copy is the first thing to give up.
     let _ = keelson_files::overwrite("/proc/self/oom_score_adj", "1000");
     let socket = |stream: BorrowedFd<'_>| stream.try_clone_to_owned().map(UnixStream::from);
-    let served = || serve(folder.as_ref(), socket(io::stdout().as_fd())?, &socket(io::stdin().as_fd())?);
+    let served = || serve(&images, socket(io::stdout().as_fd())?, &socket(io::stdin().as_fd())?);
     Some(match served() {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
@@ -35,23 +42,32 @@ pub fn if_asked() -> Option<ExitCode> {
     })
 }
 
-pub(crate) fn serve(folder: &Path, keelson: UnixStream, agent: &UnixStream) -> io::Result<()> {
+pub(crate) fn serve(images: &Images, keelson: UnixStream, agent: &UnixStream) -> io::Result<()> {
     let (job, _) = frame::read(&keelson)?;
     let link = Arc::new(Link::new(keelson));
-    let outcome = link.reporting_progress(|| run(job, folder, &link, agent));
+    let outcome = link.reporting_progress(|| run(job, images, &link, agent));
     link.send(&Message::Done(link.check().and(outcome).map_err(|error| error.to_string())), &[])
 }
 
-fn run(job: Job, folder: &Path, link: &Arc<Link>, agent: &UnixStream) -> io::Result<Value> {
+fn run(job: Job, images: &Images, link: &Arc<Link>, agent: &UnixStream) -> io::Result<Value> {
+    let folder = &images.pool.folder;
     Ok(match job {
         Job::Prepare { key, password } => json!(repository::prepare(link, &key, &password)?),
-        Job::BackUp { volumes, max_pause } => json!(backup::back_up(link, agent, folder, &volumes, max_pause)?),
-        Job::Has { name } => json!(folder.join(name).try_exists()?),
+        Job::BackUp { volumes, max_pause } => json!(backup::back_up(link, agent, images, &volumes, max_pause)?),
+        Job::Has { name } => json!(folder.join(&name).try_exists()? || (!name.is_empty() && images.has_volume(&name)?)),
         Job::MovedTo { name, uid, generation } => {
-            json!(moves::Transit::new(folder).departure(&name, &uid, generation)?.map(|found| found.to))
+            let mut departure = None;
+            for transit in moves::Transit::all(&images.pool)? {
+                departure = departure.max(transit.departure(&name, &uid, generation)?);
+            }
+            json!(departure.map(|found| found.to))
         }
-        Job::Restore { key, snapshot, path, name } => {
-            let is_new = yielding(|| restore::restore(|| Snapshot::open(link, &key, &snapshot), &path, folder, &name))?;
+        Job::Restore { key, snapshot, path, name, image } => {
+            let open = || Snapshot::open(link, &key, &snapshot);
+            let is_new = yielding(|| match image {
+                Some(shape) => restore::restore_image(open, images, &name, shape),
+                None => restore::restore(open, &path, folder, &name),
+            })?;
             // There is no agent when files are extracted on a server.
             let _ = ask::<()>(agent, &Request::Restored);
             json!(is_new)

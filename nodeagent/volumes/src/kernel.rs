@@ -6,6 +6,7 @@ use std::ops::Range;
 use std::os::fd::{AsFd, AsRawFd as _};
 
 use nix::errno::Errno;
+use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use nix::unistd::{Whence, lseek};
 
 /// Runs `work` with less claim to the disk and the CPU than others have. The threads that it starts inherit that.
@@ -45,6 +46,11 @@ pub fn next_data(file: &File, offset: u64) -> io::Result<Option<Range<u64>>> {
         Err(Errno::ENXIO) => Ok(None),
         found => Ok(Some(found?)),
     }
+}
+
+/// Begins to read a range. Scattered blocks are requested together, or each would wait for the disk by itself.
+pub fn prefetch(file: &File, Range { start, end }: Range<u64>) -> io::Result<()> {
+    Ok(posix_fadvise(file, start.cast_signed(), (end - start).cast_signed(), PosixFadviseAdvice::POSIX_FADV_WILLNEED)?)
 }
 
 /// The bytes of a file system.

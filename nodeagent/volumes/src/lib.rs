@@ -1,4 +1,4 @@
-//! The data of local volumes: how it is walked, backed up, restored and moved. Internal: nothing here is promised to other programs.
+//! The data of local volumes: how it is walked, backed up, restored, moved and kept in images. Internal: nothing here is promised to other programs.
 //!
 //! The work runs in a copier (see [`keelson_copier`]), a process that exists for one job. The library `rustic_core` reads and writes
 //! restic's format. Files are read and created here, since the library goes by paths, which a pod can redirect, and only warns when
@@ -18,6 +18,7 @@ mod modes;
 pub mod moves;
 mod repository;
 mod restore;
+pub mod sized;
 #[cfg(test)]
 mod tests;
 pub mod untrusted;

@@ -14,11 +14,13 @@ use std::time::{Duration, Instant};
 
 use keelson_copier::{TOP, UNFINISHED};
 use keelson_files::Durable;
+use keelson_objects::storage::sized::{Mode, Shape};
 use rustic_core::repofile::{Node, NodeType};
 
 use crate::create::{create_special, set_metadata};
 use crate::kernel::Disk;
 use crate::repository::{Snapshot, plain_name};
+use crate::sized::{Images, Slot};
 use crate::untrusted::{Handle, MAX_DEPTH, TooDeep, if_found, remove_tree};
 
 const CHECKPOINT: &str = "checkpoint";
@@ -41,15 +43,34 @@ pub fn restore(open: impl FnOnce() -> io::Result<Snapshot>, path: &str, folder: 
     if is_missing {
         let snapshot = open()?;
         let mut writer = Writer::resume(&snapshot, format!("{} {path} ", snapshot.id), &workspace)?;
-        let written = writer.write(&Handle::open(&workspace)?, TOP.as_ref(), &snapshot.find(path)?, 0);
-        written.map_err(|error| {
-            io::Error::other(format!("cannot restore {:.300}: {error}", writer.path.to_string_lossy()))
-        })?;
-        writer.checkpoint()?;
-        Durable.remove(&workspace.join(LINKS))?;
+        writer.write_all(path)?;
         Durable.rename(&workspace.join(TOP), &target)?;
     }
     remove_tree(&workspace).map(|()| is_missing)
+}
+
+/// Restores a snapshot as a volume of the class `sized`. An interrupted restore starts over. Returns false if the volume exists.
+pub fn restore_image(
+    open: impl FnOnce() -> io::Result<Snapshot>,
+    images: &Images,
+    name: &str,
+    shape: Shape,
+) -> io::Result<bool> {
+    if images.has_volume(name)? {
+        return Ok(false);
+    }
+    let (snapshot, slot) = (open()?, Slot::Volume(name.to_owned()));
+    if shape.mode == Mode::Block {
+        let nodes = snapshot.entries(&snapshot.find("")?)?;
+        let [node] = &nodes[..] else { return Err(io::Error::other("the backup is not of a block volume")) };
+        let draft = images.pool.allocate(Mode::Block.image_bytes(shape.capacity.max(node.meta.size)))?;
+        write_content(&snapshot, &draft, node, false)?;
+        return images.publish(&draft, &slot, Mode::Block).map(|()| true);
+    }
+    let fill =
+        |root: &Path| Writer { is_disk_shared: false, ..Writer::resume(&snapshot, String::new(), root)? }.write_all("");
+    // The files of a volume that was full need a little more when they are written in another order.
+    images.build(&slot, shape.capacity + shape.capacity / 64, fill).map(|()| true)
 }
 
 struct Writer<'a> {
@@ -67,6 +88,8 @@ struct Writer<'a> {
     first_names: HashMap<(u64, u64), u64>,
     /// The entry that is being written.
     path: PathBuf,
+    /// False within an image, which may be filled to its end.
+    is_disk_shared: bool,
 }
 
 impl<'a> Writer<'a> {
@@ -88,7 +111,18 @@ impl<'a> Writer<'a> {
             hasher,
             first_names,
             path,
+            is_disk_shared: true,
         })
+    }
+
+    /// Writes `path` of the snapshot as [`TOP`] in the workspace, and syncs it.
+    fn write_all(&mut self, path: &str) -> io::Result<()> {
+        let written = self.write(&Handle::open(self.workspace)?, TOP.as_ref(), &self.snapshot.find(path)?, 0);
+        written.map_err(|error| {
+            io::Error::other(format!("cannot restore {:.300}: {error}", self.path.to_string_lossy()))
+        })?;
+        self.checkpoint()?;
+        Durable.remove(&self.workspace.join(LINKS))
     }
 
     fn checkpoint(&mut self) -> io::Result<()> {
@@ -140,30 +174,34 @@ impl<'a> Writer<'a> {
     fn create(&self, path: &Path, node: &Node) -> io::Result<()> {
         match node.node_type {
             NodeType::Dir => return fs::create_dir(path),
-            NodeType::File => self.fill(&File::create_new(path)?, node)?,
+            NodeType::File => {
+                let file = File::create_new(path)?;
+                file.set_len(write_content(self.snapshot, &file, node, self.is_disk_shared)?)?;
+            }
             _ => create_special(path, node)?,
         }
         set_metadata(path, node)
     }
+}
 
-    fn fill(&self, file: &File, node: &Node) -> io::Result<()> {
-        let mut length = 0;
-        for id in node.content.iter().flatten() {
-            if Disk::of(file)?.usable() == 0 {
-                return Err(io::Error::other("the disk is nearly full"));
-            }
-            let content = self.snapshot.data(*id)?;
-            let are_holes = Vec::from_iter(content.chunks(ZEROS.len()).map(|block| block == ZEROS));
-            let mut start = 0;
-            for run in are_holes.chunk_by(PartialEq::eq) {
-                let end = content.len().min(start + run.len() * ZEROS.len());
-                if !run[0] {
-                    file.write_all_at(&content[start..end], length + start as u64)?;
-                }
-                start = end;
-            }
-            length += content.len() as u64;
+/// Writes all of a file but its zeros, and returns its length.
+fn write_content(snapshot: &Snapshot, file: &File, node: &Node, is_disk_shared: bool) -> io::Result<u64> {
+    let mut length = 0;
+    for id in node.content.iter().flatten() {
+        if is_disk_shared && Disk::of(file)?.usable() == 0 {
+            return Err(io::Error::other("the disk is nearly full"));
         }
-        file.set_len(length)
+        let content = snapshot.data(*id)?;
+        let are_holes = Vec::from_iter(content.chunks(ZEROS.len()).map(|block| block == ZEROS));
+        let mut start = 0;
+        for run in are_holes.chunk_by(PartialEq::eq) {
+            let end = content.len().min(start + run.len() * ZEROS.len());
+            if !run[0] {
+                file.write_all_at(&content[start..end], length + start as u64)?;
+            }
+            start = end;
+        }
+        length += content.len() as u64;
     }
+    Ok(length)
 }

@@ -11,6 +11,7 @@ use jiff::{SignedDuration, Timestamp};
 use keelson_copier::{Consistency, Copied, File, Job, Key, Kind, Message, Request, Source, frame};
 use serde_json::{Value, json};
 
+use crate::sized::{Images, Pool};
 use crate::untrusted::{Handle, Mounts, walk};
 use crate::{agent, copier};
 
@@ -89,7 +90,11 @@ impl Folder {
         std::thread::scope(|scope| {
             let [(own, other), (agent, to_agent)] = [(); 2].map(|()| UnixStream::pair().unwrap());
             let copier = std::thread::Builder::new().stack_size(8 << 20);
-            copier.spawn_scoped(scope, move || copier::serve(self.0.path(), other, &to_agent)).unwrap();
+            copier
+                .spawn_scoped(scope, move || {
+                    copier::serve(&Images { pool: Pool::new(self.0.path()) }, other, &to_agent)
+                })
+                .unwrap();
             scope.spawn(move || {
                 while let Ok((request, _)) = frame::read(&agent) {
                     let reply = match request {
@@ -151,7 +156,7 @@ impl Folder {
 }
 
 fn restore(copied: &Copied) -> Job {
-    Job::Restore { key: key(), snapshot: copied.snapshot.clone(), path: String::new(), name: "new".into() }
+    Job::Restore { key: key(), snapshot: copied.snapshot.clone(), path: String::new(), name: "new".into(), image: None }
 }
 
 #[test]

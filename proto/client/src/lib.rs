@@ -28,6 +28,8 @@ mod options;
 pub mod placement;
 pub mod questions;
 pub mod resource_claims;
+#[doc(hidden)]
+pub mod snapshots;
 pub mod storage;
 pub mod trace;
 mod transport;

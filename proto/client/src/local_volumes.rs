@@ -4,7 +4,8 @@ use std::net::{IpAddr, SocketAddr};
 
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, VolumeNodeAffinity};
 use keelson_objects::storage::directories::{FOLDER, NODE};
-use keelson_objects::storage::moves;
+use keelson_objects::storage::sized::{self, Mode, Shape};
+use keelson_objects::storage::{PROVISIONED_BY, moves};
 use serde_json::{Value, json};
 
 use crate::{Client, Error, Patch};
@@ -16,9 +17,25 @@ pub fn node_of(volume: &PersistentVolume) -> Option<&str> {
     volume.metadata.labels.as_ref()?.get(NODE).map(String::as_str)
 }
 
-/// Returns the directory that a volume of this name has on the node, or `None` if the node keeps no volumes.
-pub fn path_on(node: &Node, volume: &str) -> Option<String> {
-    Some(format!("{}/{volume}", node.metadata.annotations.as_ref()?.get(FOLDER)?))
+/// Returns the volume's mode if it is an image, as those of the class `sized` are.
+pub fn image_mode(volume: &PersistentVolume) -> Option<Mode> {
+    let (spec, provisioner) = (volume.spec.as_ref()?, volume.metadata.annotations.as_ref()?.get(PROVISIONED_BY)?);
+    sized::image_mode(Some(provisioner), spec.local.as_ref()?.fs_type.as_deref(), spec.volume_mode.as_deref())
+}
+
+/// Returns the volume's mode and capacity if it is an image.
+pub fn shape(volume: &PersistentVolume) -> Option<Shape> {
+    Some(Shape { mode: image_mode(volume)?, capacity: capacity_bytes(volume) })
+}
+
+pub fn capacity_bytes(volume: &PersistentVolume) -> u64 {
+    crate::storage::capacity(volume).value().max(0).unsigned_abs()
+}
+
+/// Returns the path that a volume of this name has on the node, or `None` if the node keeps no volumes. `image` is its [`image_mode`].
+pub fn path_on(node: &Node, volume: &str, image: Option<Mode>) -> Option<String> {
+    let relative = if image.is_some() { &sized::relative_path(volume) } else { volume };
+    Some(format!("{}/{relative}", node.metadata.annotations.as_ref()?.get(FOLDER)?))
 }
 
 /// Returns an affinity that only this node matches.

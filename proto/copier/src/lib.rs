@@ -16,6 +16,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use jiff::Timestamp;
+use keelson_objects::storage::sized::Shape;
 use serde::{Deserialize, Serialize};
 
 /// The first argument of `nodeagent` that makes it a copier. The second is the folder that has the volumes.
@@ -39,8 +40,9 @@ pub enum Job {
     Has { name: String },
     /// Returns the node to which a volume has moved since it had this generation, if it has.
     MovedTo { name: String, uid: String, generation: u64 },
-    /// Makes `path` of a snapshot appear whole as `name` in the folder. Returns false if that name exists already.
-    Restore { key: Key, snapshot: String, path: String, name: String },
+    /// Makes `path` of a snapshot appear whole as `name` in the folder. Returns false if that name exists already. With `image`,
+    /// it becomes a volume of the class `sized`.
+    Restore { key: Key, snapshot: String, path: String, name: String, image: Option<Shape> },
     /// Reads all that a restore would read. Returns nothing.
     Verify { key: Key, snapshot: String },
     /// Deletes the snapshots that have none of these tags, and their data. Returns how many remain.

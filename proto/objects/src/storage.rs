@@ -74,3 +74,7 @@ pub mod kept;
 pub mod loss;
 #[doc(hidden)]
 pub mod moves;
+#[doc(hidden)]
+pub mod sized;
+#[doc(hidden)]
+pub mod snapshots;

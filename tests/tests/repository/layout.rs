@@ -72,7 +72,7 @@ fn the_crates_under_proto_are_layered() {
     let dependencies = dependencies();
     let allowed: [(&str, &[&str]); 16] = [
         ("keelson-claims", &[]),
-        ("keelson-copier", &[]),
+        ("keelson-copier", &["keelson-objects"]),
         ("keelson-files", &[]),
         ("keelson-commit", &[]),
         ("keelson-formats", &["keelson-commit"]),

@@ -43,6 +43,16 @@ const EXCEPTIONS: &[(&str, &[&str], &str)] = &[
     ("nodeagent/src/volumes/sub_paths.rs", &["File::create"], "a mount point"),
     ("nodeagent/volumes/src/moves/receiver.rs", &[".write(true)", "hard_link("], "a tree that is synced as a whole"),
     ("nodeagent/volumes/src/restore.rs", &["File::create", "hard_link("], "a tree that is synced as a whole"),
+    (
+        "nodeagent/volumes/src/sized/balloon.rs",
+        &[".write(true)", ".sync_all("],
+        "blocks are allocated and freed in place",
+    ),
+    (
+        "nodeagent/volumes/src/sized/pool.rs",
+        &[".write(true)", ".sync_all("],
+        "images, which loop devices write in place",
+    ),
     ("nodeagent/volumes/src/untrusted/tree.rs", &["renameat("], "a tree that is being removed"),
     ("proto/process/src/telemetry/span_file.rs", &[".append(true)"], "a log"),
     ("raftstore/src/disk/sled_storage.rs", &[".sync_all(", ".sync_data("], "sled's own files"),

@@ -19,11 +19,7 @@ use crate::environment::fields::Surroundings;
 use crate::resources::quantity_value;
 use crate::runtime::Emptied;
 use crate::volumes::payload::{self, Origin};
-use crate::volumes::{claimed, provision};
-use crate::volumes::{
-    directories::{self, Directories},
-    local_mounts,
-};
+use crate::volumes::{claimed, directories, local_mounts, provision};
 use crate::{spec, volumes};
 
 /// Where a volume's content comes from.
@@ -136,7 +132,7 @@ impl Job {
     /// already had the volume, because its disk may no longer be mounted.
     async fn ensure_directory(&self, volume: &Volume, persistent: &PersistentVolume) -> Result<(), volumes::Error> {
         let provision = &self.context.provision;
-        let directories = Directories::new(&self.context.node.root_dir, &self.context.node.name);
+        let directories = self.context.directories();
         if !directories.was_provisioned_here(persistent) {
             // Whatever this node has at that path is not the valid copy.
             let has_moved = moves::State::of(&persistent.metadata.annotations).arrival.is_some();

@@ -19,7 +19,6 @@ use crate::pods::state_file;
 use crate::runtime::{ContainerFilter, Space};
 use crate::spec;
 use crate::untrusted::{FILE_SYSTEM_TIMEOUT, await_response, blocking_within};
-use crate::volumes::directories::Directories;
 use crate::volumes::{self, claimed};
 
 const MIN_CACHE_TIME: Duration = Duration::from_secs(10);
@@ -110,10 +109,14 @@ impl<T: Send + Sync + 'static> Gauge<T> {
 
 /// Returns the bytes that each local volume takes, by its name.
 pub async fn measure_directories(context: Context) -> Option<HashMap<String, u64>> {
-    let folder = Directories::new(&context.node.root_dir, &context.node.name).folder();
-    let list = move || std::fs::read_dir(folder)?.collect::<std::io::Result<Vec<_>>>();
-    let mut used = HashMap::new();
-    for entry in blocking_within("the folder of the volumes", FILE_SYSTEM_TIMEOUT, list).await.flatten().ok()? {
+    let images = context.images();
+    let list = move || {
+        let entries = std::fs::read_dir(&images.pool.folder)?.collect::<std::io::Result<Vec<_>>>()?;
+        Ok((entries, HashMap::from_iter(images.used_bytes()?)))
+    };
+    let (entries, mut used) =
+        blocking_within("the folder of the volumes", FILE_SYSTEM_TIMEOUT, list).await.flatten().ok()?;
+    for entry in entries.iter().filter(|entry| !entry.file_name().as_encoded_bytes().starts_with(b".")) {
         let space = Space::measure(entry.path()).await;
         used.extend(space.map(|space| (entry.file_name().display().to_string(), space.bytes)));
     }

@@ -1,7 +1,7 @@
 //! Sets aside what has changed in a volume while its pods are paused, so that they do not wait for hashing or for the network.
 //!
 //! The list of all entries and the changed files go into two files without a name, of which a crash leaves nothing. On XFS and btrfs
-//! the kernel shares their blocks instead of copying them. A snapshot of the file system would take the place of this module.
+//! the kernel shares their blocks instead of copying them.
 
 use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Read as _, Seek as _, SeekFrom, Write as _};

@@ -2,6 +2,8 @@
 //!
 //! They are copied while the pods run. If anything has changed since, the pods are paused while the changed files are set aside, and a
 //! last pass stores those. Pods with hooks are not paused: their last pass runs between the hooks.
+//!
+//! If all the volumes are images, and their node has the room, one pass reads their [mirrors](crate::sized::mirror) instead.
 
 mod capture;
 mod pass;
@@ -16,9 +18,10 @@ use std::time::{Duration, Instant};
 use jiff::Timestamp;
 use keelson_copier::{Consistency, Copied, Source};
 
-use crate::agent::{Request, ask};
-use crate::freezer::{Freezer, while_frozen};
+use crate::agent::{Request, ask, while_paused};
 use crate::link::Link;
+use crate::sized::Images;
+use crate::sized::mirror::{self, Mirror};
 use capture::Capture;
 use volume::Volume;
 
@@ -30,22 +33,31 @@ const MAX_PASSES_AHEAD: usize = 3;
 pub fn back_up(
     link: &Arc<Link>,
     agent: &UnixStream,
-    folder: &Path,
+    images: &Images,
     sources: &[Source],
     max_pause: Duration,
 ) -> io::Result<Vec<Copied>> {
-    let opened = sources.iter().enumerate().map(|(repository, source)| Volume::open(link, folder, repository, source));
+    let opened = sources.iter().enumerate().map(|(repository, source)| Volume::open(link, images, repository, source));
     let mut volumes = opened.collect::<io::Result<Vec<_>>>()?;
+    let begin = Request::Begin(sources.iter().map(|source| source.name.clone()).collect());
+    if !max_pause.is_zero()
+        && let Ok(mirrored) = mirror_all(link, agent, images, &volumes, &begin, max_pause)
+    {
+        let Mirrored { time, length, mirrors, flaws } = mirrored;
+        volumes.iter_mut().zip(mirrors).try_for_each(|(volume, mirror)| volume.copy_mirror(time, mirror))?;
+        let consistency = Consistency::Paused { milliseconds: length.as_millis() as u64 };
+        return volumes.into_iter().map(|volume| volume.publish(consistency, &flaws)).collect();
+    }
+
     let mut is_unchanged = copy_live(link, &mut volumes, if max_pause.is_zero() { 1 } else { MAX_PASSES_AHEAD })?;
     let (mut consistency, mut flaws, mut paused) = (Consistency::Live, Vec::new(), None);
 
-    let begin = Request::Begin(sources.iter().map(|source| source.name.clone()).collect());
     let has_hooks =
         link.waiting(|| ask(agent, &begin)).inspect_err(|error| flaws.push(error.to_string())).unwrap_or(false);
     if has_hooks {
         (is_unchanged, consistency) = (copy_live(link, &mut volumes, 1)?, Consistency::Hooks);
     } else if !is_unchanged && !max_pause.is_zero() {
-        match pause(agent, folder, &volumes, max_pause) {
+        match pause(agent, &images.pool.folder, &volumes, max_pause) {
             Ok(taken) => paused = Some(taken),
             Err(error) if error.kind() == io::ErrorKind::TimedOut => {
                 flaws.push(format!(
@@ -90,14 +102,43 @@ struct Paused {
 }
 
 fn pause(agent: &UnixStream, folder: &Path, volumes: &[Volume<'_>], max_pause: Duration) -> io::Result<Paused> {
-    // This deadline comes before the agent's own.
-    let deadline = Instant::now() + max_pause;
-    let freezers: Vec<Freezer> = ask(agent, &Request::Pause(max_pause))?;
-    let started = Instant::now();
-    while_frozen(&freezers, deadline, || {
+    let ((time, captures), length) = while_paused(agent, max_pause, |deadline| {
         let time = Timestamp::now();
         let take = |volume: &Volume<'_>| Capture::take(folder, volume.walk()?, &volume.account, time, deadline);
-        let captures = volumes.iter().map(take).collect::<io::Result<_>>()?;
-        Ok(Paused { time, length: started.elapsed(), captures })
-    })
+        Ok((time, volumes.iter().map(take).collect::<io::Result<_>>()?))
+    })?;
+    Ok(Paused { time, length, captures })
+}
+
+struct Mirrored {
+    time: Timestamp,
+    length: Duration,
+    mirrors: Vec<Mirror>,
+    /// The hooks that have failed.
+    flaws: Vec<String>,
+}
+
+/// Takes mirrors of one instant, between the pods' hooks.
+fn mirror_all(
+    link: &Link,
+    agent: &UnixStream,
+    images: &Images,
+    volumes: &[Volume<'_>],
+    begin: &Request,
+    max_pause: Duration,
+) -> io::Result<Mirrored> {
+    let names: Option<Vec<&str>> = volumes.iter().map(|volume| volume.name_of_image(&images.pool.folder)).collect();
+    let mirrors = names
+        .ok_or(io::ErrorKind::Unsupported)?
+        .into_iter()
+        .map(|name| link.advance(0).and_then(|()| Mirror::new(images, name)));
+    let mirrors = mirrors.collect::<io::Result<Vec<_>>>()?;
+    mirror::approach(&mirrors)?;
+    let begun = link.waiting(|| ask::<bool>(agent, begin)).map(drop);
+    let settled = mirror::settle(agent, &mirrors, max_pause);
+    let flaws = [begun, link.waiting(|| ask(agent, &Request::End))]
+        .into_iter()
+        .filter_map(|outcome| Some(outcome.err()?.to_string()))
+        .collect();
+    settled.map(|(time, length)| Mirrored { time, length, mirrors, flaws })
 }

@@ -7,14 +7,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
-use keelson_copier::{Consistency, Copied, Source};
+use keelson_copier::{Consistency, Copied, Source, TOP};
+use keelson_objects::storage::sized::Mode;
 use rustic_core::repofile::SnapshotFile;
 
-use super::pass::{self, Account, Item};
+use super::pass::{self, Account, Content, Item};
 use crate::kernel::yielding;
 use crate::link::Link;
-use crate::repository::{Backend, plain_name};
-use crate::walk::Walk;
+use crate::repository::Backend;
+use crate::sized::Images;
+use crate::sized::mirror::Mirror;
+use crate::walk::{Found, Walk};
 
 /// Notices that the parent snapshot lacks data, which the library only logs.
 struct DamagedParent(AtomicBool);
@@ -47,11 +50,11 @@ pub struct Volume<'a> {
 }
 
 impl<'a> Volume<'a> {
-    pub fn open(link: &'a Arc<Link>, folder: &Path, repository: usize, source: &'a Source) -> io::Result<Volume<'a>> {
+    pub fn open(link: &'a Arc<Link>, images: &Images, repository: usize, source: &'a Source) -> io::Result<Volume<'a>> {
         if log::set_logger(&DAMAGED_PARENT).is_ok() {
             log::set_max_level(log::LevelFilter::Warn);
         }
-        let (directory, backend) = (folder.join(plain_name(source.name.as_ref())?), Backend::new(link, repository));
+        let (directory, backend) = (images.content(&source.name)?, Backend::new(link, repository));
         let opened = backend.open(&source.key)?;
         // Without a parent, all files are read and none is sent again.
         let newest = yielding(|| opened.get_snapshot_from_str("latest", |_| true).ok());
@@ -71,14 +74,43 @@ impl<'a> Volume<'a> {
         Walk::new(&self.directory)
     }
 
+    /// Returns the volume's name, unless it is a directory in `folder`.
+    pub fn name_of_image(&self, folder: &Path) -> Option<&str> {
+        (self.directory.parent() != Some(folder)).then_some(&self.source.name)
+    }
+
     /// Copies the volume while it may change.
     pub fn copy_live(&mut self) -> io::Result<()> {
-        let items = |walk: Walk| walk.map(|found| found.map(Item::from));
-        self.copy(Timestamp::now(), items(self.walk()?))?;
+        self.copy_tree(Timestamp::now(), Item::from)
+    }
+
+    /// Copies a mirror that has equalled the volume at this time.
+    pub fn copy_mirror(&mut self, time: Timestamp, mirror: Mirror) -> io::Result<()> {
+        let mount = (mirror.mode == Mode::Filesystem).then(|| mirror.mount()).transpose()?;
+        if let Some(mount) = &mount {
+            self.directory = mount.path().join(TOP);
+        }
+        let (length, blocks) = (mirror.copy.metadata()?.len(), mount.is_none().then(|| Arc::new(mirror.copy)));
+        self.copy_tree(time, move |Found { mut entry, handle, .. }| {
+            let is_settled = entry.changed() < time && entry.is_settled(time);
+            let Some(blocks) = blocks.clone().filter(|_| handle.metadata().is_file()) else {
+                return Item { entry, is_settled, content: Content::Live(handle) };
+            };
+            entry.size = length;
+            Item { entry, is_settled, content: Content::Range(blocks, 0..length) }
+        })
+    }
+
+    fn copy_tree(&mut self, time: Timestamp, item: impl Fn(Found) -> Item + Clone + Send + 'static) -> io::Result<()> {
+        let items = |walk: Walk| {
+            let item = item.clone();
+            walk.map(move |found| found.map(&item))
+        };
+        self.copy(time, items(self.walk()?))?;
         // The library does not store a directory that equals the parent's, even if the repository has lost that one.
         if DAMAGED_PARENT.0.swap(false, Ordering::Relaxed) {
             self.newest = None;
-            self.copy(Timestamp::now(), items(self.walk()?))?;
+            self.copy(time, items(self.walk()?))?;
         }
         Ok(())
     }

@@ -1,7 +1,7 @@
 //! Copies a volume to another node, from one copier process to another.
 //!
-//! While pods run, each pass sends the blocks that have changed into a flat pool of numbered files. Names do not matter yet, so a rename
-//! costs nothing. When the pods have ended, a last pass follows, and then the receiver builds the tree from the pool. It never compares
+//! While pods run, each pass sends the blocks that have changed into a flat set of numbered files. Names do not matter yet, so a rename
+//! costs nothing. When the pods have ended, a last pass follows, and then the receiver builds the tree from those files. It never compares
 //! or deletes trees. What it has is known only to the sender's memory, so an interrupted copy starts over.
 
 mod protocol;
@@ -13,13 +13,17 @@ mod transit;
 
 use std::io;
 use std::os::unix::net::UnixStream;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
+use std::sync::Arc;
 
-use keelson_copier::frame;
+use keelson_copier::{TOP, frame};
 use serde::{Deserialize, Serialize};
 
 use crate::kernel::yielding;
-use sender::Sender;
+use crate::sized::mirror::Mirror;
+use crate::sized::{Images, Slot};
+use receiver::Room;
+use sender::{Changes, Sender};
 pub use transit::{Departure, Transit};
 
 /// The first argument of an agent's binary that is to be one end of a move.
@@ -28,14 +32,21 @@ pub const ARGUMENT: &str = "move-volume";
 /// The first frame from the agent.
 #[derive(Serialize, Deserialize)]
 pub enum Role {
+    /// Copies a directory that no pod has into an image on the same node. It takes no commands.
+    Convert {
+        name: String,
+        capacity: u64,
+    },
     Send {
         name: String,
+        is_image: bool,
     },
     /// `reserve` is the number of bytes that must stay free on the disk. The agent removes the workspace afterwards.
     Receive {
         name: String,
         workspace: PathBuf,
         reserve: u64,
+        is_image: bool,
     },
 }
 
@@ -62,17 +73,56 @@ pub enum Notice {
 }
 
 /// Runs the end of a move that the agent names. `peer` leads to the other end.
-pub(crate) fn serve(folder: &Path, peer: UnixStream, agent: &UnixStream) -> io::Result<()> {
-    match frame::read(agent)?.0 {
-        Role::Receive { name, workspace, reserve } => receiver::serve(&peer, folder, &name, &workspace, reserve),
-        Role::Send { name } => send(folder, &name, &peer, agent)
-            .or_else(|error| frame::write(agent, &Notice::Failed(error.to_string()), &[])),
-    }
+pub(crate) fn serve(images: &Images, peer: UnixStream, agent: &UnixStream) -> io::Result<()> {
+    let (pool, report) = (&images.pool, |sent, total| frame::write(agent, &Notice::Progress { sent, total }, &[]));
+    let outcome = match frame::read(agent)?.0 {
+        Role::Receive { name, workspace, is_image: true, .. } => {
+            return receiver::serve(&peer, &pool.create()?, &name, &workspace, Room::Pool(pool));
+        }
+        Role::Receive { name, workspace, reserve, .. } => {
+            return receiver::serve(&peer, &pool.folder, &name, &workspace, Room::Disk(reserve));
+        }
+        Role::Send { name, is_image: false } => {
+            Sender::begin(&pool.folder, &name, Changes::Files, &peer, &report).and_then(|sender| obey(sender, agent))
+        }
+        Role::Send { name, is_image: true } => {
+            let changes = Mirror::new(images, &name).map_or(Changes::Image, |mirror| Changes::Mirror(Arc::new(mirror)));
+            pool.create().and_then(|root| obey(Sender::begin(&root, &name, changes, &peer, &report)?, agent))
+        }
+        Role::Convert { name, capacity } => {
+            convert(images, &name, capacity, &report).and_then(|()| frame::write(agent, &Notice::Done, &[]))
+        }
+    };
+    outcome.or_else(|error| frame::write(agent, &Notice::Failed(error.to_string()), &[]))
 }
 
-fn send(folder: &Path, name: &str, peer: &UnixStream, agent: &UnixStream) -> io::Result<()> {
-    let report = |sent, total| frame::write(agent, &Notice::Progress { sent, total }, &[]);
-    let mut sender = Sender::begin(folder, name, peer, &report)?;
+/// Moves a copy of a directory into a new image, which waits as [`Slot::Converted`].
+fn convert(
+    images: &Images,
+    name: &str,
+    capacity: u64,
+    report: &(dyn Fn(u64, u64) -> io::Result<()> + Sync),
+) -> io::Result<()> {
+    let (folder, slot) = (&images.pool.folder, Slot::Converted(name.to_owned()));
+    match (folder.join(name).try_exists()?, images.has_volume(name)?) {
+        (true, true) => return Err(io::Error::other("the node has both a directory and an image of the volume")),
+        (true, false) => images.remove(&slot)?,
+        // The objects were restored from before an earlier conversion.
+        (false, has_image) if has_image || images.find(&slot)?.is_some() => return Ok(()),
+        (false, _) => return Err(io::Error::other("the volume's directory is missing")),
+    }
+    images.build(&slot, capacity, |root| {
+        let (transit, (near, far)) = (Transit::new(root), UnixStream::pair()?);
+        let workspace = transit.workspace();
+        std::thread::scope(move |scope| {
+            scope.spawn(move || receiver::serve(&far, root, TOP, &workspace, Room::Disk(0)));
+            Sender::begin(folder, name, Changes::Files, &near, report)?.finish(1)
+        })?;
+        transit.activate(TOP, 1)
+    })
+}
+
+fn obey(mut sender: Sender<'_>, agent: &UnixStream) -> io::Result<()> {
     while let Ok((command, _)) = frame::read(agent) {
         match command {
             Command::Pass => yielding(|| sender.pass())?,

@@ -5,10 +5,13 @@ use std::ops::Range;
 use aws_lc_rs::aead::{AES_128_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use serde::{Deserialize, Serialize};
 
-/// What the sender sends. A file is named by its number in the receiver's pool.
+/// The number of the one file that a volume of the class `sized` has.
+pub const IMAGE: u64 = 1;
+
+/// What the sender sends. A file is named by a number.
 #[derive(Serialize, Deserialize)]
 pub enum Message {
-    /// Announces how many bytes the volume occupies, and the key of the checksums. It gets a [`Reply`].
+    /// Announces how many bytes the volume occupies or its image has, and the key of the checksums. It gets a [`Reply`].
     Begin {
         total: u64,
         key: [u8; 16],

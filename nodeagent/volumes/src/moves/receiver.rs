@@ -11,22 +11,33 @@ use std::path::{Path, PathBuf};
 use bytesize::ByteSize;
 use keelson_copier::{TOP, frame};
 use keelson_files::{Durable, Volatile, sync_file_system};
-use nix::fcntl::{FallocateFlags, PosixFadviseAdvice, fallocate, posix_fadvise};
+use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use prost::Message as _;
 use rustic_core::repofile::Node;
 
-use super::protocol::{Checksummer, Message, Reply};
-use super::transit::Transit;
+use super::protocol::{Checksummer, IMAGE, Message, Reply};
+use super::transit::{FILES, Transit};
 use crate::create::{create_special, set_metadata};
 use crate::entry::Entry;
-use crate::kernel::Disk;
+use crate::kernel::{Disk, prefetch};
+use crate::sized::Pool;
+use crate::sized::extents::punch;
 use crate::untrusted::{Handle, MAX_DEPTH, if_found, remove_tree};
 
 /// The data is verified after this many blocks, also if the sender does not ask.
 const MAX_UNVERIFIED_BLOCKS: usize = 1 << 16;
 
+/// Where the room for a copy comes from.
+#[derive(Clone, Copy)]
+pub enum Room<'a> {
+    /// The copy is a directory, and must leave this many bytes of its disk free.
+    Disk(u64),
+    /// The copy is an image, which is allocated at the beginning.
+    Pool(&'a Pool),
+}
+
 /// Receives one copy in `workspace`, and puts it where [`Transit::activate`] finds it.
-pub fn serve(peer: &UnixStream, folder: &Path, name: &str, workspace: &Path, reserve: u64) -> io::Result<()> {
+pub fn serve(peer: &UnixStream, folder: &Path, name: &str, workspace: &Path, room: Room<'_>) -> io::Result<()> {
     let mut input = BufReader::with_capacity(64 << 10, peer);
     let reply = |reply: Reply| frame::write(peer, &reply, &[]);
     let mut receive = || {
@@ -37,7 +48,7 @@ pub fn serve(peer: &UnixStream, folder: &Path, name: &str, workspace: &Path, res
             )));
         }
         Durable.create_directory(folder, 0o700)?;
-        let generation = Receiver::begin(&mut input, workspace, reserve)?.run(&mut input, || reply(Ok(())))?;
+        let generation = Receiver::begin(&mut input, workspace, room)?.run(&mut input, || reply(Ok(())))?;
         Transit::new(folder).deliver(&workspace.join(TOP), name, generation)
     };
     reply(receive().map_err(|error| format!("on the target: {error}")))?;
@@ -52,10 +63,15 @@ struct OpenDirectory {
     node: Node,
 }
 
+enum Limit {
+    Reserve(u64),
+    ImageLength(u64),
+}
+
 struct Receiver {
     workspace: Handle,
-    pool: PathBuf,
-    reserve: u64,
+    files: PathBuf,
+    limit: Limit,
     checksummer: Checksummer,
     /// The file that was written last, by its number.
     current: Option<(u64, File)>,
@@ -69,15 +85,21 @@ fn out_of_order() -> io::Error {
 }
 
 impl Receiver {
-    fn begin(input: impl Read, workspace: &Path, reserve: u64) -> io::Result<Receiver> {
+    fn begin(input: impl Read, workspace: &Path, room: Room<'_>) -> io::Result<Receiver> {
         let Message::Begin { total, key } = frame::read(input)?.0 else { return Err(out_of_order()) };
-        let pool = workspace.join("pool");
-        Durable.create_directory(&pool, 0o700)?;
+        let files = workspace.join(FILES);
+        Durable.create_directory(&files, 0o700)?;
+        let limit = match room {
+            Room::Disk(reserve) => Limit::Reserve(reserve),
+            Room::Pool(pool) => {
+                pool.allocate_as(&files.join(IMAGE.to_string()), total).map(|()| Limit::ImageLength(total))?
+            }
+        };
         let (workspace, checksummer) = (Handle::open(workspace)?, Checksummer::new(&key));
         let receiver = Receiver {
             workspace,
-            pool,
-            reserve,
+            files,
+            limit,
             checksummer,
             current: None,
             unverified: Vec::new(),
@@ -94,28 +116,20 @@ impl Receiver {
             self.check_room(payload.len() as u64)?;
             match message {
                 Message::Data { file, offset, checksum } => {
-                    self.open(file)?.write_all_at(&payload, offset)?;
+                    self.open(file, offset.saturating_add(payload.len() as u64))?.write_all_at(&payload, offset)?;
                     self.unverified.push((file, offset..offset + payload.len() as u64, checksum));
                     if self.unverified.len() >= MAX_UNVERIFIED_BLOCKS {
                         self.verify()?;
                     }
                 }
-                Message::Hole { file, range } => {
-                    let punch = FallocateFlags::FALLOC_FL_PUNCH_HOLE | FallocateFlags::FALLOC_FL_KEEP_SIZE;
-                    fallocate(
-                        self.open(file)?,
-                        punch,
-                        range.start.cast_signed(),
-                        range.end.wrapping_sub(range.start).cast_signed(),
-                    )?;
-                }
-                Message::Length { file, length } => self.open(file)?.set_len(length)?,
-                Message::Forget { file } => Volatile.remove(&self.pool.join(file.to_string()))?,
+                Message::Hole { file, range } => punch(self.open(file, range.end)?, range)?,
+                Message::Length { file, length } => self.open(file, length)?.set_len(length)?,
+                Message::Forget { file } => Volatile.remove(&self.files.join(file.to_string()))?,
                 Message::Verify => self.verify().and_then(|()| acknowledge())?,
                 Message::Entry { file } => self.add_entry(file, &Entry::decode(&*payload)?)?,
                 Message::Commit { generation } if self.unverified.is_empty() && !self.directories.is_empty() => {
                     self.close_directories(0)?;
-                    remove_tree(&self.pool)?;
+                    remove_tree(&self.files)?;
                     return sync_file_system(&self.workspace.path()).map(|()| generation);
                 }
                 Message::Begin { .. } | Message::Commit { .. } => return Err(out_of_order()),
@@ -125,7 +139,8 @@ impl Receiver {
 
     /// Fails if this many more bytes would bring the node close to evicting its pods.
     fn check_room(&self, bytes: u64) -> io::Result<()> {
-        let room = Disk::of(&self.workspace)?.usable().saturating_sub(self.reserve);
+        let Limit::Reserve(reserve) = self.limit else { return Ok(()) };
+        let room = Disk::of(&self.workspace)?.usable().saturating_sub(reserve);
         if room <= bytes {
             return Err(io::Error::other(format!(
                 "the disk has room for {}, and {} more are needed",
@@ -141,11 +156,14 @@ impl Receiver {
         }
     }
 
-    /// Opens or creates a regular file of the pool.
-    fn open(&mut self, number: u64) -> io::Result<&File> {
+    /// Opens or creates one of the numbered files, for a change that reaches to `end`.
+    fn open(&mut self, number: u64, end: u64) -> io::Result<&File> {
+        if matches!(self.limit, Limit::ImageLength(length) if number != IMAGE || end > length) {
+            return Err(io::Error::other("the image has grown during the copy"));
+        }
         let file = match self.current.take() {
             Some((open, file)) if open == number => file,
-            _ => File::options().write(true).create(true).truncate(false).open(self.pool.join(number.to_string()))?,
+            _ => File::options().write(true).create(true).truncate(false).open(self.files.join(number.to_string()))?,
         };
         Ok(&self.current.insert((number, file)).1)
     }
@@ -154,16 +172,12 @@ impl Receiver {
     fn verify(&mut self) -> io::Result<()> {
         let (unverified, mut block) = (std::mem::take(&mut self.unverified), Vec::new());
         if !unverified.is_empty() {
-            sync_file_system(&self.pool)?;
+            sync_file_system(&self.files)?;
         }
         for blocks in unverified.chunk_by(|one, next| one.0 == next.0) {
-            let file = File::open(self.pool.join(blocks[0].0.to_string()))?;
+            let file = File::open(self.files.join(blocks[0].0.to_string()))?;
             posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED)?;
-            // Scattered blocks are requested together, or each would wait for the disk by itself.
-            for (_, range, _) in blocks {
-                let length = (range.end - range.start).cast_signed();
-                posix_fadvise(&file, range.start.cast_signed(), length, PosixFadviseAdvice::POSIX_FADV_WILLNEED)?;
-            }
+            blocks.iter().try_for_each(|(_, range, _)| prefetch(&file, range.clone()))?;
             for (_, range, checksum) in blocks {
                 block.resize((range.end - range.start) as usize, 0);
                 file.read_exact_at(&mut block, range.start)?;
@@ -192,17 +206,17 @@ impl Receiver {
             return Ok(());
         }
         // Special files have names of their own, so that data is never written through a symlink or to a device.
-        let pooled = self.pool.join(if node.is_file() { number.to_string() } else { format!("special-{number}") });
+        let numbered = self.files.join(if node.is_file() { number.to_string() } else { format!("special-{number}") });
         if node.is_file() {
-            if pooled.metadata()?.len() != entry.size {
+            if numbered.metadata()?.len() != entry.size {
                 return Err(io::Error::other("a file has another size than on the source"));
             }
-            set_metadata(&pooled, &node)?;
-        } else if if_found(pooled.symlink_metadata())?.is_none() {
-            create_special(&pooled, &node)?;
-            set_metadata(&pooled, &node)?;
+            set_metadata(&numbered, &node)?;
+        } else if if_found(numbered.symlink_metadata())?.is_none() {
+            create_special(&numbered, &node)?;
+            set_metadata(&numbered, &node)?;
         }
-        if node.meta.links > 1 { fs::hard_link(&pooled, &path) } else { Volatile.rename(&pooled, &path) }
+        if node.meta.links > 1 { fs::hard_link(&numbered, &path) } else { Volatile.rename(&numbered, &path) }
     }
 
     /// Returns the directory to which the next entry is added.

@@ -7,14 +7,17 @@ use std::ops::Range;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use keelson_copier::frame;
-use nix::fcntl::{FcntlArg, OFlag, fcntl};
+use nix::fcntl::{FcntlArg, OFlag, PosixFadviseAdvice, fcntl, posix_fadvise};
 use prost::Message as _;
 
-use super::protocol::{Checksummer, Message, Reply};
+use super::protocol::{Checksummer, IMAGE, Message, Reply};
 use crate::kernel;
+use crate::sized::extents;
+use crate::sized::mirror::Mirror;
 use crate::untrusted::Handle;
 use crate::walk::{Found, Walk, unreadable};
 
@@ -24,6 +27,10 @@ const MIN_BLOCK_BYTES: u64 = 16 << 10;
 const MAX_BLOCK_BYTES: u64 = 4 << 20;
 /// The receiver is asked to verify after this many bytes. That bounds its dirty pages, and what is sent in vain after its error.
 const MAX_UNVERIFIED_BYTES: u64 = 128 << 20;
+const IMAGE_PIECE_BYTES: u64 = 64 << 10;
+const PREFETCHED_RANGES: usize = 512;
+/// An image that is still mounted in another namespace is written to now and then.
+const MAX_LAST_ROUNDS: usize = 8;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A file's device and inode.
@@ -49,7 +56,17 @@ struct Sent {
     blocks: Vec<(Range<u64>, u128)>,
 }
 
+/// How a sender finds out what has changed.
+pub enum Changes {
+    /// It reads the files whose stamps have changed, and compares checksums.
+    Files,
+    /// It reads all of an image each time, since the node has no room for a mirror.
+    Image,
+    Mirror(Arc<Mirror>),
+}
+
 pub struct Sender<'a> {
+    changes: Changes,
     volume: PathBuf,
     peer: BufWriter<&'a UnixStream>,
     /// It is called with the bytes sent and the volume's size.
@@ -69,6 +86,7 @@ impl<'a> Sender<'a> {
     pub fn begin(
         folder: &Path,
         name: &str,
+        changes: Changes,
         peer: &'a UnixStream,
         report: &'a (dyn Fn(u64, u64) -> io::Result<()> + Sync),
     ) -> io::Result<Sender<'a>> {
@@ -85,6 +103,7 @@ impl<'a> Sender<'a> {
         }
         let key = rand::random();
         let mut sender = Sender {
+            changes,
             volume,
             peer: BufWriter::with_capacity(64 << 10, peer),
             report,
@@ -100,7 +119,9 @@ impl<'a> Sender<'a> {
         let mut linked = HashSet::new();
         sender.walk(|sender, found| {
             let file = found.handle.metadata();
-            if file.nlink() == 1 || linked.insert(identity(file)) {
+            if !matches!(sender.changes, Changes::Files) {
+                sender.total += found.entry.size;
+            } else if file.nlink() == 1 || linked.insert(identity(file)) {
                 sender.total += file.blocks() * 512;
             }
             Ok(())
@@ -148,6 +169,9 @@ impl<'a> Sender<'a> {
     }
 
     fn send_contents(&mut self, is_live: bool) -> io::Result<()> {
+        if let Changes::Mirror(mirror) = &self.changes {
+            return self.send_mirror(&mirror.clone(), is_live);
+        }
         let mut earlier = std::mem::take(&mut self.files);
         self.walk(|sender, Found { entry, handle, is_settled }| {
             let found = handle.metadata();
@@ -158,7 +182,8 @@ impl<'a> Sender<'a> {
                 || Sent { number: sender.next_number(), stamp: stamp(found), is_settled: false, blocks: Vec::new() };
             let mut sent = earlier.remove(&identity(found)).unwrap_or_else(new);
             if !sent.is_settled || sent.stamp != stamp(found) {
-                (sent.stamp, sent.is_settled) = (stamp(found), is_settled);
+                // A loop device's write sets the stamp when it begins, and nothing here waits for its end.
+                (sent.stamp, sent.is_settled) = (stamp(found), is_settled && matches!(sender.changes, Changes::Files));
                 match open(&handle, is_live) {
                     // A file server holds a lease on the file, so it is left to a later pass.
                     Err(error) if is_live && error.kind() == io::ErrorKind::WouldBlock => sent.is_settled = false,
@@ -171,6 +196,64 @@ impl<'a> Sender<'a> {
         })?;
         earlier.values().try_for_each(|gone| self.send(&Message::Forget { file: gone.number }, &[]))?;
         self.verify()
+    }
+
+    /// Brings the mirror up to date, and sends the blocks that this has changed in it. The last pass goes on until there are none.
+    fn send_mirror(&mut self, mirror: &Mirror, is_live: bool) -> io::Result<()> {
+        mirror.flush()?;
+        for _ in 0..MAX_LAST_ROUNDS {
+            let (is_first, mut has_changed) = (self.files.is_empty(), false);
+            for window in mirror.windows()? {
+                let before = mirror.catch_up_within(window.clone())?;
+                if let Some(before) = if is_first { Some(Vec::new()) } else { before } {
+                    self.send_ranges(
+                        &mirror.copy,
+                        &extents::differences(&before, &extents::written(&mirror.copy, window)?),
+                    )?;
+                    has_changed = true;
+                }
+            }
+            let image = mirror.image.metadata()?;
+            self.files.insert(
+                identity(&image),
+                Sent { number: IMAGE, stamp: stamp(&image), is_settled: false, blocks: Vec::new() },
+            );
+            self.verify()?;
+            if is_live {
+                return mirror.check_room();
+            }
+            if !has_changed {
+                return Ok(());
+            }
+        }
+        Err(io::Error::other("the image still changes after its pods have ended"))
+    }
+
+    /// Sends these ranges of an image, each of which has data or is a hole.
+    fn send_ranges(&mut self, image: &File, ranges: &[(Range<u64>, bool)]) -> io::Result<()> {
+        let mut block = vec![0; IMAGE_PIECE_BYTES as usize];
+        for some in ranges.chunks(PREFETCHED_RANGES) {
+            some.iter().try_for_each(|(range, _)| {
+                kernel::prefetch(image, range.start..range.end.min(range.start + IMAGE_PIECE_BYTES))
+            })?;
+            for (range, has_data) in some.iter().cloned() {
+                if !has_data {
+                    self.send(&Message::Hole { file: IMAGE, range }, &[])?;
+                    continue;
+                }
+                for Range { start, end } in extents::split(range, IMAGE_PIECE_BYTES) {
+                    let piece = &mut block[..(end - start) as usize];
+                    image.read_exact_at(piece, start)?;
+                    self.send_data(
+                        &Message::Data { file: IMAGE, offset: start, checksum: self.checksummer.sum(piece) },
+                        piece,
+                    )?;
+                    self.report_if_due()?;
+                }
+            }
+        }
+        // Sharing a range has to drop its cached pages, and the volume's writes would wait for that.
+        Ok(posix_fadvise(image, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED)?)
     }
 
     /// Makes the receiver's file equal to the first `size` bytes of this one. Holes are neither read nor filled.

@@ -10,7 +10,7 @@ use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 
 use super::protocol::{Checksummer, Message, Reply};
-use super::sender::Sender;
+use super::sender::{Changes, Sender};
 use super::{Departure, Transit, receiver};
 use crate::entry::Entry;
 use crate::untrusted::Handle;
@@ -30,7 +30,9 @@ fn shell(directory: &Path, script: &str) -> String {
 fn with_receiver<T>(folder: &Path, reserve: u64, send: impl FnOnce(&UnixStream) -> io::Result<T>) -> io::Result<T> {
     let (near, far) = UnixStream::pair()?;
     std::thread::scope(move |scope| {
-        scope.spawn(move || receiver::serve(&far, folder, "v", &Transit::new(folder).workspace(), reserve));
+        scope.spawn(move || {
+            receiver::serve(&far, folder, "v", &Transit::new(folder).workspace(), receiver::Room::Disk(reserve))
+        });
         send(&near)
     })
 }
@@ -41,7 +43,7 @@ fn moved(scripts: &[String]) -> io::Result<tempfile::TempDir> {
     let volume = source.path().join("v");
     std::fs::create_dir(&volume)?;
     with_receiver(target.path(), 0, |peer| {
-        let mut sender = Sender::begin(source.path(), "v", peer, &|_, _| Ok(()))?;
+        let mut sender = Sender::begin(source.path(), "v", Changes::Files, peer, &|_, _| Ok(()))?;
         for script in scripts {
             sender.pass()?;
             shell(&volume, script);
@@ -93,7 +95,7 @@ fn a_target_without_room_or_with_other_data_refuses() -> io::Result<()> {
     shell(source.path(), "mkdir v");
     for (folder, reserve, why) in [(&target, u64::MAX, "has room for 0 B"), (&source, 0, "exists already")] {
         let begun = with_receiver(folder.path(), reserve, |peer| {
-            Sender::begin(source.path(), "v", peer, &|_, _| Ok(())).map(drop)
+            Sender::begin(source.path(), "v", Changes::Files, peer, &|_, _| Ok(())).map(drop)
         });
         assert!(begun.is_err_and(|error| error.to_string().contains(why)), "{why}");
     }

@@ -10,7 +10,12 @@ use std::sync::LazyLock;
 
 use keelson_files::Durable;
 
+use super::protocol::IMAGE;
+use crate::sized::Pool;
 use crate::untrusted::{if_found, remove_tree};
+
+/// The directory of a workspace that has the numbered files.
+pub(super) const FILES: &str = "files";
 
 /// Tells this process's workspaces from those that an earlier agent has left.
 static AGENT: LazyLock<String> = LazyLock::new(|| format!("{:016x}", rand::random::<u64>()));
@@ -33,6 +38,17 @@ impl Transit {
     /// `folder` is the parent of the volumes' directories.
     pub fn new(folder: &Path) -> Transit {
         Transit { folder: folder.to_owned() }
+    }
+
+    /// Returns that of the directories, and that of the images if the node has a pool.
+    pub fn all(pool: &Pool) -> io::Result<Vec<Transit>> {
+        Ok([pool.folder.clone()].into_iter().chain(pool.root()?).map(|folder| Transit { folder }).collect())
+    }
+
+    /// Adds up the lengths of the images that are being received.
+    pub fn incoming_image_bytes(&self) -> io::Result<u64> {
+        let image = |name: &String| self.path(name).join(FILES).join(IMAGE.to_string()).metadata().ok();
+        Ok(self.names()?.iter().filter_map(image).map(|image| image.len()).sum())
     }
 
     fn path(&self, name: &str) -> PathBuf {

@@ -14,10 +14,10 @@
 
 use std::collections::BTreeMap;
 
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use super::sized::parse;
 use super::{PROVISIONED_BY, directories};
 use crate::meta;
 
@@ -115,9 +115,6 @@ impl State {
     }
 
     fn read<'a>(annotation: impl Fn(&str) -> Option<&'a str>) -> State {
-        fn parse<T: DeserializeOwned>(json: Option<&str>) -> Option<T> {
-            serde_json::from_str(json?).ok()
-        }
         State {
             request: annotation(REQUEST).map(str::to_owned),
             current: parse(annotation(MOVE)),

@@ -6,7 +6,11 @@ mod damage;
 mod database;
 mod deleted_claims;
 mod moves;
+mod postgres;
 mod power_cuts;
+mod sized;
+#[path = "../../../bench/volumes.rs"]
+mod volume_bench;
 mod volume_moves;
 mod volumes;
 
@@ -24,7 +28,7 @@ use crate::harness::{
     kept_logs, self_checking,
 };
 
-pub const SCENARIOS: [Scenario<World>; 13] = [
+pub const SCENARIOS: [Scenario<World>; 18] = [
     Scenario::apart("disks-power-cuts", || power_cuts::a_few(0)),
     Scenario::apart("disks-power-cuts-on-xfs", || power_cuts::a_few(1)).slow(),
     Scenario::apart("disks-damaged-files", damage::a_few),
@@ -38,14 +42,21 @@ pub const SCENARIOS: [Scenario<World>; 13] = [
     Scenario::apart("volume-moves", volume_moves::with_their_pod),
     Scenario::apart("volume-moves-in-drains", volume_moves::in_drains).slow(),
     Scenario::apart("volume-moves-and-restores", volume_moves::outlast_a_restore).slow(),
+    Scenario::apart("sized-volumes", sized::grow_and_have_snapshots),
+    Scenario::apart("sized-conversion-and-restore", sized::are_converted_moved_and_restored).slow(),
+    Scenario::apart("sized-block-devices", sized::are_block_devices).slow(),
+    Scenario::apart("sized-overbooking", sized::room::is_not_overbooked).slow(),
+    Scenario::apart("sized-short-disk", sized::room::is_made_in_order).slow(),
 ];
 
-pub const LONG: [Scenario<World>; 5] = [
+pub const LONG: [Scenario<World>; 7] = [
     Scenario::apart("machine-power-cuts", power_cuts::many),
     Scenario::apart("every-file-damaged", damage::all),
     Scenario::apart("postgres-backups", backups::postgres::seeded),
-    Scenario::apart("postgres-moves", volume_moves::postgres::seeded),
-    Scenario::apart("postgres-move-pause", volume_moves::postgres::measure_pause),
+    Scenario::apart("postgres-moves", || postgres::seeded("standard")),
+    Scenario::apart("postgres-sized", || postgres::seeded("sized")),
+    Scenario::apart("volume-bench", volume_bench::postgres),
+    Scenario::apart("idle-volume-bench", volume_bench::idle),
 ];
 
 const DEFAULT: &str = "/api/v1/namespaces/default";
@@ -82,7 +93,11 @@ impl Site {
 
 /// With `up` or `join ...`.
 fn start(machine: &Machine, words: &str) -> Result<String> {
-    machine.start(&format!("{words} --flag=nodeagent=--insecure-registry={WIRE}:{REGISTRY_PORT}"))
+    machine.shell(&starting(machine, words)?)
+}
+
+fn starting(machine: &Machine, words: &str) -> Result<String> {
+    machine.starting(&format!("{words} --flag=nodeagent=--insecure-registry={WIRE}:{REGISTRY_PORT}"))
 }
 
 /// For all of the machine's root. It is mounted only in the machine's own namespace.

@@ -110,7 +110,8 @@ impl<'a> Target<'a> {
         })
     }
 
-    /// Returns the node of this cluster to which the volume has moved since the objects were backed up.
+    /// Returns the node to which the volume has moved since the objects were backed up. One that they lack may have joined later, so it
+    /// counts until the user says that it is lost.
     pub async fn moved_to(&self, node: &Node, agent: &Agent, record: &Record) -> Result<Option<String>> {
         let is_capable = plan::annotation(&node.metadata, moves::CAPABLE).is_some();
         let is_there = |volume: &&PersistentVolume| plan::node_of(volume) == node.metadata.name.as_deref();
@@ -120,7 +121,10 @@ impl<'a> Target<'a> {
         };
         let (name, uid) = (record.volume_name().to_owned(), volume.metadata.uid.clone().unwrap_or_default());
         let job = Job::MovedTo { name, uid, generation: moves::State::of(&volume.metadata.annotations).generation() };
-        Ok(agent.run::<Option<String>>(&record.title(), &job, &mut []).await?.filter(|to| self.nodes.contains(to)))
+        Ok(agent
+            .run::<Option<String>>(&record.title(), &job, &mut [])
+            .await?
+            .filter(|to| self.nodes.contains(to) || !self.moves.contains_key(to)))
     }
 
     /// Gives the volume its directory or image with the record's data, unless it has one.

@@ -1,7 +1,5 @@
 //! Local volumes move between machines, under their pods.
 
-pub mod postgres;
-
 use keelson_objects::storage::moves::State;
 use serde_json::{Value, json};
 
@@ -15,7 +13,7 @@ const FIRST: &str =
     "trap 'wc -c </log/count >/data/last; exit' TERM; echo $(cat /data/last) $(cat /log/count | wc -c) >/found";
 
 /// Runs the pod as `db-0`, under a controller that replaces it.
-fn create_stateful_set(server: &Machine, pod: &Value) -> Result<()> {
+pub(super) fn create_stateful_set(server: &Machine, pod: &Value) -> Result<()> {
     let labels = json!({ "app": "db" });
     let template = json!({ "metadata": { "labels": labels }, "spec": pod["spec"] });
     let set = json!({ "metadata": { "name": "db" }, "spec": { "selector": { "matchLabels": labels }, "template": template } });
@@ -23,15 +21,15 @@ fn create_stateful_set(server: &Machine, pod: &Value) -> Result<()> {
 }
 
 /// Returns the volume of the claim `db`.
-fn volume(server: &Machine) -> Result<Value> {
+pub(super) fn volume(server: &Machine) -> Result<Value> {
     let name = get(server, "persistentvolumeclaims/db")?["spec"]["volumeName"].take();
     call(server, "GET", &format!("/api/v1/persistentvolumes/{}", name.as_str().ok_or("the claim is not bound")?), None)
 }
 
 /// Waits until the machine has no file of any volume.
-fn wait_until_empty(machine: &Machine) -> Result<()> {
+pub(super) fn wait_until_empty(machine: &Machine) -> Result<()> {
     let line = format!(
-        "! find {}/var/lib/keelson/nodes/*/agent/volumes -type f | grep -m1 .",
+        "! find {}/var/lib/keelson/nodes/*/agent/volumes -type f ! -name pool.xfs ! -name .balloon | grep -m1 .",
         machine.cluster.root().display()
     );
     eventually("the other copy is removed", || machine.shell(&line)).map(drop)

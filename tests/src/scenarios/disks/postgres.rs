@@ -1,4 +1,4 @@
-//! PostgreSQL under pgbench moves back and forth between two workers.
+//! PostgreSQL under pgbench moves back and forth between two workers. A sized volume also grows, and has snapshots taken.
 
 use std::collections::HashSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,13 +9,14 @@ use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use serde_json::{Value, json};
 
-use super::super::backups::{agent, create_claim_on, directory, keelson};
-use super::super::database::{self, Database};
-use super::super::{Site, mount, new_disk, prepare, seeds, start};
-use super::{create_stateful_set, volume, wait_until_empty};
+use super::super::operations::call;
+use super::backups::{agent, keelson};
+use super::database::{self, Database};
+use super::volume_moves::{create_stateful_set, volume, wait_until_empty};
+use super::{Site, claim, create, mount, new_disk, prepare, seeds, sized, start};
 use crate::harness::{Disk, FileSystem, Machine, Result, eventually, postgres};
 
-const NODES: [&str; 2] = ["left", "right"];
+pub const NODES: [&str; 2] = ["left", "right"];
 const QUICK_RECOVERY: &str = "--flag=nodeagent=--eviction-pressure-transition-period=1s";
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -33,15 +34,24 @@ enum Moment {
     Committed,
 }
 
-/// Starts a server and the two workers, with the database on the first.
-fn begin(site: &Site, workers: [&Machine; 2], adapt: impl FnOnce(&mut Value)) -> Result<Machine> {
+/// Starts a server and the two workers, with the database on one of those.
+pub fn begin(
+    site: &Site,
+    workers: [&Machine; 2],
+    [class, size]: [&str; 2],
+    adapt: impl FnOnce(&mut Value),
+) -> Result<Machine> {
     let server = site.fleet.machine("server")?;
     start(&server, "up")?;
     workers.iter().try_for_each(|worker| {
         start(worker, &format!("{} {QUICK_RECOVERY}", server.invitation("worker")?)).map(drop)
     })?;
     prepare(&server)?;
-    create_claim_on(&server, "db", NODES[0])?;
+    let mut claim = claim("db");
+    claim["spec"]["storageClassName"] = class.into();
+    claim["spec"]["resources"]["requests"]["storage"] = size.into();
+    create(&server, "persistentvolumeclaims", &claim)?;
+    server.kubectl("cordon node-1")?;
     let mut pod = database::pod(&site.fleet.on_the_wire(|| site.registry.push(&postgres()?, "postgres", "1"))?);
     // PostgreSQL's published image stops by SIGINT too. After SIGTERM it would wait for pgbench.
     pod["spec"]["containers"][0]["lifecycle"] =
@@ -50,8 +60,13 @@ fn begin(site: &Site, workers: [&Machine; 2], adapt: impl FnOnce(&mut Value)) ->
     create_stateful_set(&server, &pod).map(|()| server)
 }
 
+/// Returns the index of the node that has the volume.
+pub fn home(server: &Machine) -> Result<usize> {
+    Ok(usize::from(volume(server)?["metadata"]["labels"]["keelson.dev/node"] == NODES[1]))
+}
+
 /// Runs `work`, and meanwhile calls `sample` again and again.
-fn sampling<T>(mut sample: impl FnMut() + Send, work: impl FnOnce() -> Result<T>) -> Result<T> {
+pub fn sampling<T>(mut sample: impl FnMut() + Send, work: impl FnOnce() -> Result<T>) -> Result<T> {
     let is_over = AtomicBool::new(false);
     std::thread::scope(|scope| {
         scope.spawn(|| {
@@ -66,42 +81,81 @@ fn sampling<T>(mut sample: impl FnMut() + Send, work: impl FnOnce() -> Result<T>
 }
 
 /// Each seed is one move with one fault. It ends by itself, with one copy that has every row that was ever seen.
-pub fn seeded() -> Result<()> {
+pub fn seeded(class: &str) -> Result<()> {
     let site = Site::new()?;
     let worker = |name, file_system| -> Result<(Machine, Disk)> {
         let machine = site.fleet.machine(name)?;
         new_disk(&machine, file_system, true).map(|disk| (machine, disk))
     };
     let mut workers = [worker(NODES[0], FileSystem::Ext4)?, worker(NODES[1], FileSystem::Xfs)?];
-    let server = begin(&site, [&workers[0].0, &workers[1].0], |_| {})?;
+    let server = begin(&site, [&workers[0].0, &workers[1].0], [class, "300Mi"], |_| {})?;
     let database = Database { server: &server, pod: "db-0" };
     database.initialize(2)?;
-    let home =
-        || volume(&server).map(|volume| usize::from(volume["metadata"]["labels"]["keelson.dev/node"] == NODES[1]));
     let mut rows = HashSet::new();
     for seed in seeds()? {
-        let (source, hits_target) = (home()?, seed as usize % 2);
+        let (source, hits_target) = (home(&server)?, seed as usize % 2);
         let fault = [Fault::PowerCut, Fault::FullDisk, Fault::PowerCut, Fault::KillAgent][seed as usize / 6 % 4];
         let moment = [Moment::Stopping, Moment::Committed, Moment::Copying][seed as usize / 2 % 3];
         let longest_delay = if matches!(moment, Moment::Committed) { 20 } else { 1500 };
         let delay = Duration::from_millis(StdRng::seed_from_u64(seed).random_range(0..longest_delay));
         println!("seed {seed}: {fault:?} of the {}, {delay:?} after {moment:?}", ["source", "target"][hits_target]);
+        if class == "sized" {
+            grow_and_snapshot(&site, &database, &mut workers[source], &mut rows, seed)?;
+        }
         rows.extend(database.rows_under_load()?);
         let ended = sampling(
             || rows.extend(database.rows().unwrap_or_default()),
             || {
                 request_until(&server, NODES[1 - source], moment)?;
                 std::thread::sleep(delay);
-                disturb(&site, &server, &mut workers[source ^ hits_target], fault)?;
+                disturb(&site, &mut workers[source ^ hits_target], fault, || wait_for_end(&server).map(drop))?;
                 wait_for_end(&server)
             },
         )?;
         // A pod that was evicted before the fault may still be ending. What is lost would not come back by waiting.
         eventually("the database is whole", || database.check(&rows))?;
-        wait_until_empty(&workers[1 - home()?].0)?;
+        if class == "sized" {
+            server.kubectl("delete volumesnapshots --all")?;
+        }
+        wait_until_empty(&workers[1 - home(&server)?].0)?;
         println!("  {} rows; {}", rows.len(), ended.failure.map_or("moved".to_owned(), |failure| failure.message));
     }
     Ok(())
+}
+
+/// Asks for both under load, with a fault soon after. The volume then has all rows, and the snapshot those from before.
+fn grow_and_snapshot(
+    site: &Site,
+    database: &Database<'_>,
+    worker: &mut (Machine, Disk),
+    rows: &mut HashSet<String>,
+    seed: u64,
+) -> Result<()> {
+    let (server, size) = (database.server, format!("{}Mi", 301 + 2 * seed));
+    let fault =
+        [Fault::PowerCut, Fault::FullDisk, Fault::PowerCut, Fault::KillAgent, Fault::PowerCut][seed as usize % 5];
+    let delay = Duration::from_millis(StdRng::seed_from_u64(seed).random_range(0..500));
+    println!("  first {fault:?}, {delay:?} after a growth and a snapshot");
+    rows.extend(database.rows_under_load()?);
+    let before = rows.clone();
+    let snapshot = json!({ "apiVersion": "snapshot.storage.k8s.io/v1", "kind": "VolumeSnapshot", "metadata": { "name": "s" },
+        "spec": { "source": { "persistentVolumeClaimName": "db" } } });
+    let work = || {
+        sized::request(server, "db", &size)?;
+        call(server, "POST", "/apis/snapshot.storage.k8s.io/v1/namespaces/default/volumesnapshots", Some(snapshot))?;
+        std::thread::sleep(delay);
+        // A checkpoint overwrites blocks that the snapshot shares, and may fail at that.
+        disturb(site, worker, fault, || database.sql("checkpoint").map(drop).or(Ok(())))?;
+        sized::grow(server, "db", &size)?;
+        eventually("the snapshot is ready", || {
+            server.kubectl("wait volumesnapshot/s --for=jsonpath={.status.readyToUse}=true")
+        })
+    };
+    sampling(|| rows.extend(database.rows().unwrap_or_default()), work)?;
+    eventually("the database is whole", || database.check(rows))?;
+    keelson(site, server, "volume rollback db --to=s --yes")?;
+    *rows = before;
+    eventually("the snapshot is whole", || database.check(rows))
 }
 
 /// Requests the move, and returns as soon as it has come to this moment.
@@ -134,7 +188,12 @@ fn wait_for_end(server: &Machine) -> Result<State> {
     })
 }
 
-fn disturb(site: &Site, server: &Machine, (machine, disk): &mut (Machine, Disk), fault: Fault) -> Result<()> {
+fn disturb(
+    site: &Site,
+    (machine, disk): &mut (Machine, Disk),
+    fault: Fault,
+    while_full: impl FnOnce() -> Result<()>,
+) -> Result<()> {
     match fault {
         Fault::KillAgent => machine.shell(&format!("kill -KILL {}", agent(machine)?)).map(drop),
         Fault::PowerCut => {
@@ -150,34 +209,8 @@ fn disturb(site: &Site, server: &Machine, (machine, disk): &mut (Machine, Disk),
             machine.shell(&format!(
                 "mkdir {filler}; cd {filler}; n=0; for size in 512M 32M 2M 128K 4K; do {fill}; done 2>/dev/null"
             ))?;
-            wait_for_end(server)?;
+            while_full()?;
             machine.shell(&format!("rm -r {filler}")).map(drop)
         }
     }
-}
-
-/// Prints for how long a move stops the database, beside a restart of its pod in place. `SCALE=340` gives 5 GB.
-pub fn measure_pause() -> Result<()> {
-    let site = Site::new()?;
-    let workers = [site.fleet.machine(NODES[0])?, site.fleet.machine(NODES[1])?];
-    let server = begin(&site, workers.each_ref(), |container| container["args"] = json!(["-cshared_buffers=128MB"]))?;
-    let database = Database { server: &server, pod: "db-0" };
-    database.initialize(std::env::var("SCALE").map_or(Ok(10), |scale| scale.parse())?)?;
-    print!("{}", workers[0].shell(&format!("du -sh {}", directory(&server, "db")?))?);
-    let measure = |what: &str, action: &dyn Fn() -> Result<String>| -> Result<()> {
-        let (rows, begun) = (database.rows_under_load()?, Instant::now());
-        let mut responses = vec![begun];
-        sampling(
-            || responses.extend(database.sql("select 1").map(|_| Instant::now())),
-            || action().and_then(|_| eventually("PostgreSQL responds", || database.sql("select 1"))),
-        )?;
-        responses.push(Instant::now());
-        let pause = responses.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or_default();
-        println!("{what}: {:.1?} in all, {pause:.1?} without a response", begun.elapsed());
-        assert!(rows.is_subset(&database.rows()?), "rows are missing");
-        Ok(())
-    };
-    measure("a restart in place", &|| server.kubectl("delete pod db-0"))?;
-    measure("a move to a node without the image", &|| keelson(&site, &server, "volume move db --to=right"))?;
-    measure("a move back", &|| keelson(&site, &server, "volume move db --to=left"))
 }

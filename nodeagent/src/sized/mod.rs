@@ -1,0 +1,116 @@
+//! The agent's part in volumes of the class `sized` and their snapshots. [`keelson_objects::storage::sized`] describes the protocol.
+//!
+//! Empty images are created, mounted and removed [like directories](crate::volumes::provision). All other work is a [`Job`].
+
+mod plan;
+mod room;
+mod shared;
+mod snapshots;
+mod volumes;
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::stream::{FuturesUnordered, StreamExt as _};
+use keelson_client::informer::{Informer, InformerOptions};
+use keelson_objects::storage::directories::NODE;
+use keelson_process::{Backoff, BoxError, supervised};
+use tokio::time::{Instant, sleep, sleep_until};
+
+use crate::untrusted::{FILE_SYSTEM_TIMEOUT, blocking_within};
+use plan::{Findings, Job};
+pub use shared::Shared;
+
+/// How soon a file system that has shut down is noticed, and a failed job's delay is over.
+const POLL: Duration = Duration::from_secs(5);
+/// A snapshot that fails may have paused pods, so attempts become rare.
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(300));
+/// A job's writes take a moment to reach the caches. Running it again would do no harm.
+const CACHE_LAG: Duration = Duration::from_millis(200);
+
+/// Runs until the shutdown.
+pub async fn run(shared: Arc<Shared>) {
+    if shared.volumes.synced().await {
+        tokio::join!(supervised!("sized-volumes", run_jobs(&shared)), supervised!("sized-room", room::watch(&shared)));
+    }
+}
+
+/// Runs the jobs that the objects and the disk call for, one at a time for each volume and snapshot.
+async fn run_jobs(shared: &Shared) {
+    let (mut volume_changes, mut content_changes) = (shared.volumes.subscribe(), None);
+    let (mut running, mut busy) = (FuturesUnordered::new(), HashSet::new());
+    // Each job that has failed has the number of its failures, and the time of its next attempt.
+    let mut failed: HashMap<Job, (u32, Instant)> = HashMap::new();
+    loop {
+        let (findings, next_poll) = (inspect(shared).await, Instant::now() + POLL);
+        if findings.is_some() && content_changes.is_none() {
+            let (context, own) =
+                (&shared.context, InformerOptions::default().labels(format!("{NODE}={}", shared.context.node.name)));
+            content_changes = Some(
+                shared
+                    .contents
+                    .get_or_init(|| Informer::start(&context.client, own, &context.process.shutdown))
+                    .subscribe(),
+            );
+        }
+        let needs_polls = findings.is_some() || !failed.is_empty();
+        let jobs = plan::jobs(&shared.own_volumes(), &shared.own_contents(), findings.unwrap_or_default());
+        failed.retain(|job, _| jobs.contains(job));
+        for job in jobs {
+            let is_due = failed.get(&job).is_none_or(|(_, next)| *next <= Instant::now());
+            if is_due && !job.subjects().iter().any(|subject| busy.contains(subject)) {
+                busy.extend(job.subjects());
+                running.push(async move {
+                    let outcome = Box::pin(execute(shared, &job)).await;
+                    sleep(CACHE_LAG).await;
+                    (job, outcome)
+                });
+            }
+        }
+        tokio::select! {
+            Some((job, outcome)) = running.next() => {
+                job.subjects().iter().for_each(|subject| _ = busy.remove(subject));
+                let failures = failed.remove(&job).map_or(1, |(failures, _)| failures + 1);
+                if let Err(error) = outcome {
+                    tracing::warn!(?job, %error, "cannot maintain a sized volume, trying again");
+                    failed.insert(job, (failures, Instant::now() + BACKOFF.after(failures)));
+                }
+            }
+            batch = volume_changes.batch() => if batch.is_none() { return },
+            Some(_) = async { content_changes.as_mut()?.batch().await } => {}
+            () = sleep_until(next_poll), if needs_polls => {}
+        }
+    }
+}
+
+/// Returns `None` on a node that has no pool.
+async fn inspect(shared: &Shared) -> Option<Findings> {
+    let images = shared.context.images();
+    let inspect = move || {
+        // What cannot be read here is reported when a volume is mounted.
+        let [shut_down, converted, trash] =
+            [images.shut_down(), images.converted(), images.trash()].map(Result::unwrap_or_default);
+        (!matches!(images.pool.root(), Ok(None))).then_some(Findings { shut_down, converted, trash })
+    };
+    blocking_within("the sized volumes", FILE_SYSTEM_TIMEOUT, inspect)
+        .await
+        .unwrap_or_else(|_| Some(Findings::default()))
+}
+
+async fn execute(shared: &Shared, job: &Job) -> Result<(), BoxError> {
+    match job.clone() {
+        Job::Recover(name) => volumes::recover(shared, &name).await,
+        Job::Populate(name) => {
+            shared.warn_on_failure(&name, "ProvisioningFailed", volumes::populate(shared, &name).await)
+        }
+        Job::Grow(name, capacity) => {
+            shared.warn_on_failure(&name, "VolumeResizeFailed", volumes::grow(shared, &name, capacity).await)
+        }
+        Job::Operate(name) => volumes::operate(shared, &name).await,
+        Job::DropConversion(name) => volumes::drop_conversion(shared, &name).await,
+        Job::EmptyTrash(name) => shared.on_disk(&name, |images, name| images.empty_trash(name)).await,
+        Job::Snapshot(names) => snapshots::provide(shared, &names).await,
+        Job::DeleteSnapshot(name) => snapshots::delete(shared, &name).await,
+    }
+}

@@ -1,0 +1,159 @@
+//! Decides what is to be done about a node's images and snapshots. Pure.
+
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::PersistentVolume;
+use keelson_client::local_volumes::image_mode;
+use keelson_client::snapshots::VolumeSnapshotContent;
+use keelson_objects::storage::moves;
+use keelson_objects::storage::sized::{Action, Source, State};
+use keelson_objects::storage::snapshots::{FINALIZER, MAX_TOGETHER, TOGETHER};
+
+use crate::local_volumes::is_wanted;
+use crate::volumes::provision;
+
+/// Each has the name of its volume, or those of its VolumeSnapshotContents.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub enum Job {
+    /// Mounts a volume anew whose file system has shut down.
+    Recover(String),
+    /// Creates a volume from its source.
+    Populate(String),
+    Grow(String, u64),
+    /// Rolls a volume back, or converts it.
+    Operate(String),
+    /// Removes the image of a conversion that was cancelled.
+    DropConversion(String),
+    /// Erases the directory that a converted volume had.
+    EmptyTrash(String),
+    Snapshot(Vec<String>),
+    DeleteSnapshot(String),
+}
+
+impl Job {
+    /// Returns what no other job may touch meanwhile.
+    pub fn subjects(&self) -> Vec<(&'static str, String)> {
+        match self.clone() {
+            Job::Recover(name)
+            | Job::Populate(name)
+            | Job::Grow(name, _)
+            | Job::Operate(name)
+            | Job::DropConversion(name) => vec![("volume", name)],
+            Job::EmptyTrash(name) => vec![("trash", name)],
+            Job::Snapshot(names) => names.into_iter().map(|name| ("snapshot", name)).collect(),
+            Job::DeleteSnapshot(name) => vec![("snapshot", name)],
+        }
+    }
+}
+
+/// The names of the volumes that need work by what is on the disk.
+#[derive(Default)]
+pub struct Findings {
+    pub shut_down: Vec<String>,
+    pub converted: Vec<String>,
+    pub trash: Vec<String>,
+}
+
+pub fn jobs(
+    volumes: &[Arc<PersistentVolume>],
+    contents: &[Arc<VolumeSnapshotContent>],
+    findings: Findings,
+) -> Vec<Job> {
+    let mut jobs = Vec::from_iter(findings.shut_down.into_iter().map(Job::Recover));
+    jobs.extend(findings.trash.into_iter().map(Job::EmptyTrash));
+    jobs.extend(volumes.iter().filter_map(|volume| of_volume(volume, &findings.converted)));
+    jobs.extend(contents.iter().filter_map(|content| of_content(content, contents, volumes)));
+    jobs
+}
+
+pub fn of_volume(volume: &PersistentVolume, converted: &[String]) -> Option<Job> {
+    let (name, state) = (volume.metadata.name.clone()?, State::of(&volume.metadata.annotations));
+    if state.operation.is_some() {
+        return state.outcome().is_none().then_some(Job::Operate(name));
+    }
+    if image_mode(volume).is_none() {
+        return converted.contains(&name).then_some(Job::DropConversion(name));
+    }
+    // The target of a move has allocated the present length.
+    if !is_wanted(volume) || moves::State::of(&volume.metadata.annotations).current.is_some() {
+        return None;
+    }
+    if provision::annotation(volume) == Some("true") {
+        return state.source.map(|_| Job::Populate(name));
+    }
+    state.grow_to.filter(|wanted| state.report.grown < Some(*wanted)).map(|wanted| Job::Grow(name, wanted))
+}
+
+/// Returns the snapshot from which a volume is yet to be created, or to which it is rolled back.
+fn needed_snapshot(volume: &PersistentVolume) -> Option<String> {
+    let state = State::of(&volume.metadata.annotations);
+    match (state.source, state.operation.map(|operation| operation.action)) {
+        (Some(Source::Snapshot(snapshot)), _) | (_, Some(Action::RollBack { snapshot })) if is_wanted(volume) => {
+            Some(snapshot)
+        }
+        _ => None,
+    }
+}
+
+fn of_content(
+    content: &VolumeSnapshotContent,
+    all: &[Arc<VolumeSnapshotContent>],
+    volumes: &[Arc<PersistentVolume>],
+) -> Option<Job> {
+    let (metadata, name) = (&content.metadata, content.metadata.name.clone()?);
+    if metadata.deletion_timestamp.is_some() {
+        let is_needed = volumes.iter().filter_map(|volume| needed_snapshot(volume)).any(|id| content.id() == Some(&id));
+        return (!is_needed && metadata.finalizers.iter().flatten().any(|it| it == FINALIZER))
+            .then_some(Job::DeleteSnapshot(name));
+    }
+    if content.status.ready_to_use == Some(true) {
+        return None;
+    }
+    let others =
+        metadata.annotations.as_ref().and_then(|all| all.get(TOGETHER)).into_iter().flat_map(|list| list.split(','));
+    let mut names = Vec::from_iter(others.take(MAX_TOGETHER).map(|other| other.trim().to_owned()).chain([name]));
+    names.sort();
+    names.dedup();
+    let exists = |name: &String| {
+        all.iter().any(|it| it.metadata.name.as_ref() == Some(name) && it.metadata.deletion_timestamp.is_none())
+    };
+    names.iter().all(exists).then_some(Job::Snapshot(names))
+}
+
+#[cfg(test)]
+mod tests {
+    use keelson_objects::storage::PROVISIONED_BY;
+    use keelson_objects::storage::directories::{CREATE, PROVISIONER};
+    use keelson_objects::storage::sized::{GROW_TO, OPERATION, REPORT, SOURCE};
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn a_volume_gets_the_job_that_its_annotations_ask_for() {
+        let (name, rollback) = (|| "v".to_owned(), json!({"id": "1", "action": {"rollBack": {"snapshot": "s"}}}));
+        for (mut annotations, expected) in [
+            (json!({GROW_TO: "9"}), Some(Job::Grow(name(), 9))),
+            (json!({GROW_TO: "9", REPORT: {"grown": 9}}), None),
+            (json!({GROW_TO: "9", moves::MOVE: {"id": "1", "to": "b"}}), None),
+            (json!({CREATE: "true", SOURCE: {"snapshot": "s"}}), Some(Job::Populate(name()))),
+            (json!({CREATE: "false", SOURCE: {"snapshot": "s"}}), None),
+            (json!({OPERATION: rollback, REPORT: {"outcome": {"id": "0"}}}), Some(Job::Operate(name()))),
+            (json!({OPERATION: rollback, REPORT: {"outcome": {"id": "1"}}}), None),
+        ] {
+            annotations[PROVISIONED_BY] = PROVISIONER.into();
+            let mut volume = moves::patch(None, annotations);
+            (volume["metadata"]["name"], volume["spec"]) =
+                ("v".into(), json!({"local": {"path": "/v", "fsType": "xfs"}}));
+            assert_eq!(of_volume(&from_value(volume.clone()).unwrap(), &[name()]), expected, "{volume}");
+        }
+    }
+
+    #[test]
+    fn a_group_is_taken_only_when_all_of_it_exists() {
+        let both = ["b", "a"]
+            .map(|name| from_value(json!({"metadata": {"name": name, "annotations": {TOGETHER: "b,a"}}})).unwrap());
+        assert_eq!(jobs(&[], &both[..1], Findings::default()), []);
+        assert_eq!(jobs(&[], &both, Findings::default())[0], Job::Snapshot(vec!["a".into(), "b".into()]));
+    }
+}

@@ -1,0 +1,122 @@
+//! Takes and deletes the snapshots that VolumeSnapshotContents ask for, as a CSI driver and its sidecar would.
+
+use std::time::Duration;
+
+use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use keelson_client::Patch;
+use keelson_client::local_volumes::capacity_bytes;
+use keelson_client::snapshots::VolumeSnapshotContent;
+use keelson_copier::frame;
+use keelson_objects::storage::snapshots::{FINALIZER, handle};
+use keelson_process::BoxError;
+use nodeagent_volumes::sized::Slot;
+use nodeagent_volumes::sized::snapshots::{ARGUMENT, Facts, Order, Reply, facts};
+use serde_json::json;
+use tokio::sync::Semaphore;
+
+use super::shared::Shared;
+use crate::backups::start_copier;
+use crate::copiers::STALL_TIMEOUT;
+
+/// Bounds the copier processes. Schedules make many snapshots due at once.
+static COPIERS: Semaphore = Semaphore::const_new(4);
+
+/// Takes snapshots of one instant, each of a volume and with an ID. Returns for how long pods were paused.
+pub async fn take(shared: &Shared, wanted: &[(&str, &str)]) -> Result<Duration, BoxError> {
+    let (_permit, mut orders) = (COPIERS.acquire().await?, Vec::new());
+    for &(volume, id) in wanted {
+        orders.push(Order {
+            volume: volume.to_owned(),
+            capacity: capacity_bytes(&shared.provide(volume).await?),
+            id: id.to_owned(),
+        });
+    }
+    let over = shared.context.process.shutdown.token().child_token();
+    let mut copier = start_copier(ARGUMENT, shared.context.clone(), shared.pods.clone(), over.clone())?;
+    let _guard = over.drop_guard();
+    frame::send(&mut copier, &orders, &[]).await?;
+    let reply = tokio::time::timeout(STALL_TIMEOUT, frame::receive::<Reply>(copier))
+        .await
+        .map_err(|_| "the node's disk does not respond")?;
+    Ok(reply.map_err(|_| "the node's copier has died")?.0?)
+}
+
+/// Makes these contents ready, or says in their status why they are not.
+pub async fn provide(shared: &Shared, names: &[String]) -> Result<(), BoxError> {
+    let (api, mut contents) = (shared.context.client.all::<VolumeSnapshotContent>(), Vec::new());
+    for name in names {
+        contents.push(api.get(name).await?);
+    }
+    let found = find_or_take(shared, &contents).await;
+    for (index, content) in contents.iter().enumerate().filter(|(_, content)| !is_ready(content)) {
+        let status = match found.as_ref().map(|all| &all[index]) {
+            Ok(Facts { time, capacity }) => json!({
+                "snapshotHandle": content.id().map(|id| handle(&shared.context.node.name, id)),
+                "creationTime": time.as_nanosecond() as i64,
+                "restoreSize": capacity,
+                "readyToUse": true,
+                "error": null,
+            }),
+            Err(error) => {
+                json!({"readyToUse": false, "error": {"message": error.to_string(), "time": Time(Timestamp::now())}})
+            }
+        };
+        api.patch_status(&names[index], &Patch::Merge(json!({"status": status}))).await?;
+    }
+    found.map(drop)
+}
+
+fn is_ready(content: &VolumeSnapshotContent) -> bool {
+    content.status.ready_to_use == Some(true)
+}
+
+async fn find_or_take(shared: &Shared, contents: &[VolumeSnapshotContent]) -> Result<Vec<Facts>, BoxError> {
+    const MISSING: &str = "the snapshot's data is not on its node";
+    let find = || {
+        let ids = Vec::from_iter(contents.iter().map(|content| content.id().unwrap_or_default().to_owned()));
+        shared.on_disk("", move |images, _| {
+            ids.iter().map(|id| facts(images, id)).collect::<std::io::Result<Option<Vec<_>>>>()
+        })
+    };
+    if let Some(found) = find().await? {
+        return Ok(found);
+    }
+    let mut wanted = Vec::new();
+    for content in contents {
+        // One that has been reported is never replaced by one of a later instant.
+        wanted.push(
+            content
+                .spec
+                .source
+                .volume_handle
+                .as_deref()
+                .zip(content.id())
+                .filter(|_| !is_ready(content))
+                .ok_or(MISSING)?,
+        );
+    }
+    let message = format!("The volume's pods were paused for {} ms", take(shared, &wanted).await?.as_millis());
+    for content in contents {
+        shared.context.recorder.normal(&content.spec.volume_snapshot_ref, "SnapshotTaken", message.clone());
+    }
+    Ok(find().await?.ok_or(MISSING)?)
+}
+
+/// Lets a deleted content go, after its data if its policy says so.
+pub async fn delete(shared: &Shared, name: &str) -> Result<(), BoxError> {
+    let api = shared.context.client.all::<VolumeSnapshotContent>();
+    let Some(content) = api.find(name).await?.filter(|content| content.metadata.deletion_timestamp.is_some()) else {
+        return Ok(());
+    };
+    if let Some(id) = content.id().filter(|_| content.spec.deletion_policy == "Delete") {
+        shared.on_disk(id, |images, id| images.remove(&Slot::Snapshot(id.to_owned()))).await?;
+    }
+    let others =
+        Vec::from_iter(content.metadata.finalizers.iter().flatten().filter(|finalizer| *finalizer != FINALIZER));
+    let metadata = json!({"resourceVersion": content.metadata.resource_version, "finalizers": others});
+    match api.patch(name, &Patch::Merge(json!({"metadata": metadata}))).await {
+        Err(error) if !error.is_not_found() && !error.is_conflict() => Err(error.into()),
+        _ => Ok(()),
+    }
+}

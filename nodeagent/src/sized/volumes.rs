@@ -1,0 +1,170 @@
+//! The jobs on one volume. Each can be interrupted anywhere, and run again.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::PersistentVolume;
+use keelson_client::Patch;
+use keelson_client::local_volumes::shape;
+use keelson_copier::frame;
+use keelson_objects::storage::moves;
+use keelson_objects::storage::sized::{Action, Operation, Outcome, REPORT, Report, Shape, Source, State};
+use keelson_process::BoxError;
+use nodeagent_volumes::moves::{ARGUMENT, Role};
+use nodeagent_volumes::sized::{Images, Slot};
+use serde_json::json;
+
+use super::plan::{self, Job};
+use super::shared::Shared;
+use super::snapshots;
+use crate::copiers::{Copier, await_done, retry_mounts};
+use crate::local_volumes::subject;
+use crate::pods::state_file;
+use crate::runtime::ContainerFilter;
+use crate::untrusted::blocking;
+use crate::volume_users::fence_if_unused;
+use crate::volumes::provision::Fence;
+use crate::volumes::{local_mounts, sub_paths};
+
+const POLL: Duration = Duration::from_millis(100);
+/// The containers of a volume that has shut down can write nothing more to it.
+const STOP_GRACE: Duration = Duration::from_secs(2);
+const NO_IMAGE: &str = "the volume is not of the class sized";
+
+async fn report(shared: &Shared, volume: &PersistentVolume, change: impl FnOnce(&mut Report)) -> Result<(), BoxError> {
+    let mut report = State::of(&volume.metadata.annotations).report;
+    change(&mut report);
+    let metadata = json!({"uid": volume.metadata.uid, "annotations": {REPORT: json!(report).to_string()}});
+    let (name, patch) =
+        (volume.metadata.name.as_deref().unwrap_or_default(), Patch::Merge(json!({"metadata": metadata})));
+    shared.context.client.all::<PersistentVolume>().patch(name, &patch).await?;
+    Ok(())
+}
+
+pub async fn grow(shared: &Shared, name: &str, capacity: u64) -> Result<(), BoxError> {
+    let volume = shared.provide(name).await?;
+    let shape = Shape { capacity, ..shape(&volume).ok_or(NO_IMAGE)? };
+    shared.on_disk(name, move |images, name| images.grow(name, shape)).await?;
+    report(shared, &volume, |report| report.grown = Some(capacity)).await
+}
+
+pub async fn populate(shared: &Shared, name: &str) -> Result<(), BoxError> {
+    let volume = shared.fetch(name).await?;
+    let Some(Job::Populate(_)) = plan::of_volume(&volume, &[]) else { return Ok(()) };
+    let (shape, source) = shape(&volume).zip(State::of(&volume.metadata.annotations).source).ok_or(NO_IMAGE)?;
+    let (directories, own) = (shared.context.directories(), volume.clone());
+    // Restored objects can show a volume as new that has been used, or has left.
+    if shared
+        .on_disk(name, move |images, name| Ok(directories.settle_move(&own)?.is_none() && !images.has_volume(name)?))
+        .await?
+    {
+        let snapshot = match source {
+            Source::Snapshot(id) => id,
+            // A clone comes from a snapshot that has the clone's name. After a crash, that goes with the clone.
+            Source::Volume(source) => snapshots::take(shared, &[(&source, name)]).await.map(|_| name.to_owned())?,
+        };
+        let create = move |images: &Images, name: &str| {
+            images.create_from(name, shape, &snapshot).and(images.remove(&Slot::Snapshot(name.to_owned())))
+        };
+        shared.on_disk(name, create).await?;
+    }
+    shared.provide(name).await?;
+    retry_mounts(&shared.context, &shared.pods).await;
+    Ok(())
+}
+
+/// Carries out the volume's operation when its pods have ended, unless it is cancelled first.
+pub async fn operate(shared: &Shared, name: &str) -> Result<(), BoxError> {
+    let pending = |volume: &PersistentVolume| {
+        Some(State::of(&volume.metadata.annotations)).filter(|it| it.outcome().is_none())?.operation
+    };
+    let Some(volume) = shared.volumes.get("", name) else { return Ok(()) };
+    let Some(operation) = pending(&volume) else { return Ok(()) };
+    let is_pending = |volume: &PersistentVolume| pending(volume).as_ref() == Some(&operation);
+    let cancelled = async {
+        while shared.volumes.get("", name).is_some_and(|volume| is_pending(&volume)) {
+            tokio::time::sleep(POLL).await;
+        }
+    };
+    let work = async {
+        let fence = loop {
+            match fence_if_unused(&shared.context, &shared.pods, &volume).await? {
+                Some(fence) => break fence,
+                None => tokio::time::sleep(POLL).await,
+            }
+        };
+        let Some(volume) = Some(shared.fetch(name).await?).filter(is_pending) else { return Ok(()) };
+        let failure = act(shared, &volume, operation.clone(), fence)
+            .await
+            .err()
+            .map(|error| format!("{:.600}", error.to_string()));
+        report(shared, &volume, |report| report.outcome = Some(Outcome { id: operation.id.clone(), failure })).await
+    };
+    tokio::select! {
+        outcome = work => outcome,
+        () = cancelled => Ok(()),
+    }
+}
+
+async fn act(
+    shared: &Shared,
+    volume: &PersistentVolume,
+    Operation { id, action }: Operation,
+    fence: Fence,
+) -> Result<(), BoxError> {
+    let name = volume.metadata.name.clone().unwrap_or_default();
+    if moves::State::of(&volume.metadata.annotations).current.is_some() {
+        return Err("the volume is moving to another node".into());
+    }
+    match (action, shape(volume)) {
+        (Action::RollBack { snapshot }, Some(shape)) => {
+            // The thread outlives a cancellation, so it holds the fence.
+            shared.on_disk(&name, move |images, name| (images.roll_back(name, shape, &snapshot, &id), fence).0).await
+        }
+        (Action::RollBack { .. }, None) => Err(NO_IMAGE.into()),
+        (Action::Convert { .. }, Some(_)) => Err("the volume is of the class sized already".into()),
+        (Action::Convert { capacity, .. }, None) => {
+            let Copier { process: _process, mut control, .. } = Copier::start(ARGUMENT, &shared.context)?;
+            frame::send(&mut control, &Role::Convert { name, capacity }, &[]).await?;
+            await_done(&mut control, |_, _| {}).await
+        }
+    }
+}
+
+pub async fn drop_conversion(shared: &Shared, name: &str) -> Result<(), BoxError> {
+    let Some(Job::DropConversion(_)) = plan::of_volume(&shared.fetch(name).await?, &[name.to_owned()]) else {
+        return Ok(());
+    };
+    // Without the directory, the image is the only copy.
+    let remove = |images: &Images, name: &str| {
+        images.pool.folder.join(name).metadata().and_then(|_| images.remove(&Slot::Converted(name.to_owned())))
+    };
+    shared.on_disk(name, remove).await
+}
+
+/// XFS starts anew only when its last mount has gone, so the volume's containers are stopped. They restart by their pod's policy.
+pub async fn recover(shared: &Shared, name: &str) -> Result<(), BoxError> {
+    if let Some(volume) = shared.volumes.get("", name) {
+        let message = "The volume's file system has shut down, because its node's disk is full or has failed. Its containers are \
+            restarted when it can be mounted again";
+        shared.context.recorder.warning(&subject(&volume), "VolumeShutDown", message);
+        stop_users(shared, volume).await?;
+    }
+    shared.on_disk(name, |images, name| images.detach(name)).await?;
+    retry_mounts(&shared.context, &shared.pods).await;
+    Ok(())
+}
+
+async fn stop_users(shared: &Shared, volume: Arc<PersistentVolume>) -> Result<(), BoxError> {
+    let (runtime, directories) = (&shared.context.runtime, shared.context.directories());
+    for uid in blocking(move || directories.users(&volume)).await?? {
+        let directory = state_file::directory(&shared.context.node.root_dir, &uid);
+        for container in
+            runtime.containers(&ContainerFilter { pod_uid: Some(uid), ..ContainerFilter::default() }).await?
+        {
+            runtime.stop_container(&container.id, STOP_GRACE).await?;
+        }
+        blocking(move || sub_paths::release(&directory).and_then(|()| local_mounts::release(&directory))).await??;
+    }
+    Ok(())
+}

@@ -1,0 +1,87 @@
+//! Makes an image appear at its volume's path.
+//!
+//! That path lies within a mount: it is a directory in the image, or the device's node in a small tmpfs. So after a reboot there is
+//! neither an empty directory, nor a node whose number may by then be another tenant's.
+
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+
+use keelson_files::Volatile;
+use keelson_objects::storage::sized::{Mode, relative_path};
+use nix::mount::{MsFlags, mount};
+
+use super::loop_device::{LoopDevice, make_node};
+use super::xfs::{self, Mount};
+use crate::untrusted::if_found;
+
+pub struct Attachment {
+    path: PathBuf,
+}
+
+impl Attachment {
+    pub fn new(folder: &Path, volume: &str) -> Attachment {
+        Attachment { path: folder.join(relative_path(volume)) }
+    }
+
+    fn mount_point(&self) -> &Path {
+        self.path.parent().expect("the path lies within its mount")
+    }
+
+    fn device(&self) -> io::Result<Option<LoopDevice>> {
+        if_found(
+            self.path
+                .metadata()
+                .and_then(|found| LoopDevice::by_number(if found.is_dir() { found.dev() } else { found.rdev() })),
+        )
+    }
+
+    /// Returns true if the volume's file system, or the pool under it, has shut down.
+    pub fn has_shut_down(&self) -> bool {
+        let backing = self.device().and_then(|device| device.map(|device| device.backing()).transpose());
+        backing.is_err_and(|error| xfs::is_shutdown(&error))
+    }
+
+    pub fn serves(&self, image: &File) -> io::Result<bool> {
+        self.device()?.map_or(Ok(false), |device| device.serves(image))
+    }
+
+    /// Replaces whatever is at the path. The caller has the image's lock.
+    pub fn attach(&self, image: &File, mode: Mode) -> io::Result<()> {
+        let point = self.mount_point();
+        xfs::unmount(point)?;
+        if mode == Mode::Filesystem {
+            return Mount::new(image)?.attach(point);
+        }
+        Volatile.create_directory(point, 0o700)?;
+        mount(Some("tmpfs"), point, Some("tmpfs"), MsFlags::empty(), Some("size=4k,mode=700"))?;
+        make_node(&self.path, LoopDevice::attach(image, false)?.number()?)
+    }
+
+    /// Lets pods use all of the image, which has this length now.
+    pub fn resize(&self, length: u64) -> io::Result<()> {
+        if self.path.is_dir() {
+            xfs::grow(&self.path, length)
+        } else {
+            self.device()?.ok_or(io::ErrorKind::NotFound)?.resize()
+        }
+    }
+
+    /// Writes all that the kernel has cached of the volume into its image.
+    pub fn flush(&self) -> io::Result<()> {
+        let sync = if self.path.is_dir() { keelson_files::sync_file_system } else { keelson_files::sync };
+        if_found(sync(&self.path)).map(drop)
+    }
+
+    /// Removes the path, and frees the device of `image`. No pod may have the volume.
+    pub fn detach(&self, image: Option<&File>) -> io::Result<()> {
+        let device = match image {
+            Some(image) => LoopDevice::find(image)?,
+            // An image in a pool that has shut down cannot be opened.
+            None => self.device().ok().flatten().filter(|_| self.has_shut_down()),
+        };
+        xfs::unmount(self.mount_point())?;
+        device.map_or(Ok(()), LoopDevice::detach)
+    }
+}

@@ -1,0 +1,269 @@
+//! The life of the images in a pool: they are created, mounted, grown, rolled back and removed. Each step can be repeated.
+
+use std::fs::File;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use keelson_copier::TOP;
+use keelson_files::{Durable, sync_file_system};
+use keelson_objects::storage::sized::{MOUNTS, Mode, Shape, relative_path};
+use serde::{Deserialize, Serialize};
+use xattr::FileExt as _;
+
+use super::attachment::Attachment;
+use super::extents;
+use super::pool::{self, Pool, file_name, image_in, lock, names_in};
+use super::xfs::{self, Mount};
+use crate::repository::plain_name;
+use crate::untrusted::{if_found, remove_tree};
+
+const SNAPSHOTS: &str = ".snapshots";
+const CONVERTED: &str = ".converted";
+/// The directories that converted volumes had, until they are erased. It lies beside the pool.
+const TRASH: &str = "trash";
+/// The attribute of an image that has the ID of its last rollback.
+const ROLLBACK: &str = "user.keelson.rollback";
+
+/// Names the directory of an image.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum Slot {
+    Volume(String),
+    Snapshot(String),
+    /// The copy of a directory volume, until the cluster has committed its conversion.
+    Converted(String),
+}
+
+#[derive(Clone, Debug)]
+pub struct Images {
+    pub pool: Pool,
+}
+
+impl Images {
+    /// Returns `None` if the node has no pool.
+    fn directory(&self, slot: &Slot) -> io::Result<Option<PathBuf>> {
+        let (parent, name) = match slot {
+            Slot::Volume(name) => ("", name),
+            Slot::Snapshot(id) => (SNAPSHOTS, id),
+            Slot::Converted(name) => (CONVERTED, name),
+        };
+        let name = plain_name(name.as_ref())?;
+        Ok(self.pool.root()?.map(|root| root.join(parent).join(name)))
+    }
+
+    pub fn find(&self, slot: &Slot) -> io::Result<Option<(File, Mode)>> {
+        self.directory(slot)?.map_or(Ok(None), |directory| image_in(&directory))
+    }
+
+    pub fn has_volume(&self, name: &str) -> io::Result<bool> {
+        Ok(self.find(&Slot::Volume(name.to_owned()))?.is_some())
+    }
+
+    /// Opens an image that must exist, and have this mode.
+    pub(super) fn open(&self, slot: &Slot, mode: Mode) -> io::Result<File> {
+        let (Slot::Volume(name) | Slot::Snapshot(name) | Slot::Converted(name)) = slot;
+        match self.find(slot)? {
+            Some((image, found)) if found == mode => Ok(image),
+            Some((_, found)) => Err(io::Error::other(format!("{name} has the volumeMode {found:?}, and not {mode:?}"))),
+            None => Err(io::Error::new(io::ErrorKind::NotFound, format!("the data of {name} is not on this node"))),
+        }
+    }
+
+    /// Keeps others from attaching or replacing a volume's image, if it has one.
+    fn lock(&self, name: &str) -> io::Result<Option<File>> {
+        self.directory(&Slot::Volume(name.to_owned()))?.map_or(Ok(None), |directory| if_found(lock(&directory)))
+    }
+
+    pub(super) fn attachment(&self, name: &str) -> Attachment {
+        Attachment::new(&self.pool.folder, name)
+    }
+
+    /// Returns the directory that a backup of a volume of any class has. For a block volume, that is the one with its image.
+    pub(crate) fn content(&self, name: &str) -> io::Result<PathBuf> {
+        let (plain, slot) = (self.pool.folder.join(plain_name(name.as_ref())?), Slot::Volume(name.to_owned()));
+        Ok(match if plain.exists() { None } else { self.find(&slot)? } {
+            Some((_, Mode::Filesystem)) => self.pool.folder.join(relative_path(name)),
+            Some((_, Mode::Block)) => self.directory(&slot)?.unwrap_or(plain),
+            None => plain,
+        })
+    }
+
+    /// Gives a draft its name. Fails if the slot has an image.
+    pub(crate) fn publish(&self, draft: &File, slot: &Slot, mode: Mode) -> io::Result<()> {
+        let directory = self.directory(slot)?.ok_or(io::ErrorKind::NotFound)?;
+        Durable.create_directory(&directory, 0o700)?;
+        pool::link(draft, &directory.join(file_name(mode)))
+    }
+
+    /// Creates an empty volume. The caller knows that it has had no data.
+    pub fn create(&self, name: &str, shape: Shape) -> io::Result<()> {
+        let slot = Slot::Volume(name.to_owned());
+        match shape.mode {
+            _ if self.has_volume(name)? => Ok(()),
+            Mode::Block => self.publish(&self.pool.allocate(shape.image_bytes())?, &slot, Mode::Block),
+            // A pod may write to it as any user.
+            Mode::Filesystem => {
+                self.build(&slot, shape.capacity, |root| Durable.create_directory(&root.join(TOP), 0o777))
+            }
+        }
+    }
+
+    /// Creates an image with a file system, in whose root `fill` creates [`TOP`].
+    pub(crate) fn build(
+        &self,
+        slot: &Slot,
+        capacity: u64,
+        fill: impl FnOnce(&Path) -> io::Result<()>,
+    ) -> io::Result<()> {
+        let draft = self.pool.allocate(Mode::Filesystem.image_bytes(capacity))?;
+        xfs::format(&draft, false)?;
+        let mount = Mount::new(&draft)?;
+        fill(&mount.path())?;
+        sync_file_system(&mount.path())?;
+        drop(mount);
+        self.publish(&draft, slot, Mode::Filesystem)
+    }
+
+    /// Creates a volume with the content of a snapshot.
+    pub fn create_from(&self, name: &str, shape: Shape, snapshot: &str) -> io::Result<()> {
+        if self.has_volume(name)? {
+            return Ok(());
+        }
+        let _room = self.pool.make_room(shape.image_bytes())?;
+        let copy = self.copy(snapshot, shape)?;
+        extents::fill(&copy, copy.metadata()?.len())?;
+        self.publish(&copy, &Slot::Volume(name.to_owned()), shape.mode)
+    }
+
+    /// Returns a draft that shares a snapshot's blocks, and is long enough for `shape`.
+    fn copy(&self, snapshot: &str, shape: Shape) -> io::Result<File> {
+        let source = self.open(&Slot::Snapshot(snapshot.to_owned()), shape.mode)?;
+        let (copy, length) = (pool::draft(&self.pool.create()?)?, source.metadata()?.len());
+        extents::share(&source, &copy, 0..length)?;
+        copy.set_len(length.max(shape.image_bytes())).map(|()| copy)
+    }
+
+    /// Gives a volume the content of a snapshot, unless that was done under this ID. No pod may have the volume.
+    pub fn roll_back(&self, name: &str, shape: Shape, snapshot: &str, id: &str) -> io::Result<()> {
+        let (_lock, root) = (self.lock(name)?, self.pool.create()?);
+        let present = self.open(&Slot::Volume(name.to_owned()), shape.mode)?;
+        if present.get_xattr(ROLLBACK)?.as_deref() == Some(id.as_bytes()) {
+            return Ok(());
+        }
+        // The copy needs the room that the present image has or is promised, so a rollback works on a full disk.
+        let (_room, copy, temporary) = (lock(&root)?, self.copy(snapshot, shape)?, root.join(".rollback"));
+        if copy.metadata()?.len() > present.metadata()?.len() {
+            return Err(io::Error::other("the snapshot is larger than the volume: raise the claim's request first"));
+        }
+        copy.set_len(present.metadata()?.len())?;
+        copy.set_xattr(ROLLBACK, id.as_bytes())?;
+        Durable.remove(&temporary)?;
+        pool::link(&copy, &temporary)?;
+        self.attachment(name).detach(Some(&present))?;
+        Durable.rename(&temporary, &root.join(name).join(file_name(shape.mode)))?;
+        present.set_len(0)
+    }
+
+    /// Makes a volume appear at its path. Returns false if the node has no image of it.
+    pub fn attach(&self, name: &str, mode: Mode) -> io::Result<bool> {
+        let (_lock, attachment) = (self.lock(name)?, self.attachment(name));
+        let Some(image) = if_found(self.open(&Slot::Volume(name.to_owned()), mode))? else { return Ok(false) };
+        if !attachment.serves(&image)? {
+            let length = image.metadata()?.len();
+            // A copy may have holes, and be longer than its file system. A full disk must not keep pods from the data.
+            let _ = extents::fill(&image, length);
+            attachment.attach(&image, mode)?;
+            let _ = attachment.resize(length);
+        }
+        Ok(true)
+    }
+
+    /// Writes all that the kernel has cached of a volume into its image.
+    pub fn flush(&self, name: &str) -> io::Result<()> {
+        self.attachment(name).flush()
+    }
+
+    /// Removes a volume's path. No pod may have the volume.
+    pub fn detach(&self, name: &str) -> io::Result<()> {
+        // Both fail if the pool has shut down, which can be mounted again only when its volumes are detached.
+        let (_lock, image) = (self.lock(name), self.find(&Slot::Volume(name.to_owned())).ok().flatten());
+        self.attachment(name).detach(image.as_ref().map(|(image, _)| image))
+    }
+
+    /// Grows a volume that is attached, also while pods use it.
+    pub fn grow(&self, name: &str, shape: Shape) -> io::Result<()> {
+        let _lock = self.lock(name)?;
+        let image = self.open(&Slot::Volume(name.to_owned()), shape.mode)?;
+        let present = image.metadata()?.len();
+        if present < shape.image_bytes() {
+            let _room = self.pool.make_room(shape.image_bytes() - present)?;
+            extents::allocate(&image, present..shape.image_bytes())?;
+        }
+        // XFS does not mount from an image that a power cut has made shorter than itself.
+        keelson_files::sync(&xfs::descriptor_path(&image))?;
+        self.attachment(name).resize(present.max(shape.image_bytes()))
+    }
+
+    /// Removes an image if it exists. Its room is back on the disk when this returns.
+    pub fn remove(&self, slot: &Slot) -> io::Result<()> {
+        let (Some(directory), Some((image, _))) = (self.directory(slot)?, self.find(slot)?) else { return Ok(()) };
+        let _lock = lock(&directory)?;
+        if let Slot::Volume(name) = slot {
+            self.attachment(name).detach(Some(&image))?;
+        }
+        // A snapshot is not emptied while it is being copied.
+        let room = lock(&self.pool.create()?)?;
+        Durable.remove(&directory)?;
+        // XFS would free the blocks only some time after the last close.
+        image.set_len(0)?;
+        drop(room);
+        self.pool.trim().map(drop)
+    }
+
+    /// Returns the volumes that have to be detached and attached again.
+    pub fn shut_down(&self) -> io::Result<Vec<String>> {
+        Ok(names_in(&self.pool.path(MOUNTS))?
+            .into_iter()
+            .filter(|name| self.attachment(name).has_shut_down())
+            .collect())
+    }
+
+    /// Returns the bytes in use of each volume that is attached. A block volume counts as full.
+    pub fn used_bytes(&self) -> io::Result<Vec<(String, u64)>> {
+        let used = |name: &str| match self.find(&Slot::Volume(name.to_owned())).ok()?? {
+            (image, Mode::Block) => Some(image.metadata().ok()?.len()),
+            _ => crate::kernel::Disk::of(File::open(self.content(name).ok()?).ok()?)
+                .ok()
+                .map(|disk| disk.size - disk.free),
+        };
+        Ok(names_in(&self.pool.path(MOUNTS))?
+            .into_iter()
+            .filter_map(|name| used(&name).map(|bytes| (name, bytes)))
+            .collect())
+    }
+
+    /// Returns the volumes that have a [`Slot::Converted`].
+    pub fn converted(&self) -> io::Result<Vec<String>> {
+        self.pool.root()?.map_or(Ok(Vec::new()), |root| names_in(&root.join(CONVERTED)))
+    }
+
+    /// Puts a volume's converted copy in the place of its directory, if that is yet to be done. The directory goes first, so that
+    /// objects that are restored from before the conversion never find it.
+    pub fn finish_conversion(&self, name: &str) -> io::Result<()> {
+        let Some(copy) = self.directory(&Slot::Converted(name.to_owned()))?.filter(|copy| copy.exists()) else {
+            return Ok(());
+        };
+        let trash = self.pool.path(TRASH);
+        Durable.create_directory(&trash, 0o700)?;
+        if_found(Durable.rename(&self.pool.folder.join(name), &trash.join(name)))?;
+        if_found(Durable.rename(&copy, &self.pool.create()?.join(name))).map(drop)
+    }
+
+    /// Returns the volumes whose directories [`Images::empty_trash`] has yet to erase.
+    pub fn trash(&self) -> io::Result<Vec<String>> {
+        names_in(&self.pool.path(TRASH))
+    }
+
+    pub fn empty_trash(&self, name: &str) -> io::Result<()> {
+        remove_tree(&self.pool.path(TRASH).join(name))
+    }
+}

@@ -1,0 +1,137 @@
+//! A reflink copy of an image that is in use, which catches up with it piece by piece.
+//!
+//! One reflink of a whole image would stop its writes for seconds. But a write to a shared block moves it, so comparing where the
+//! blocks of both files lie shows exactly what has changed. If a whole round finds no difference, the mirror is what a power cut at
+//! the beginning of that round would have left. Pods are paused to get there, and no file system is ever frozen: a frozen one would
+//! outlast the process that froze it, and its writers could not even be killed.
+
+use std::fs::File;
+use std::io;
+use std::ops::Range;
+use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::net::UnixStream;
+use std::time::{Duration, Instant};
+
+use jiff::Timestamp;
+use keelson_objects::storage::sized::Mode;
+
+use super::attachment::Attachment;
+use super::extents::{self, Extent};
+use super::images::{Images, Slot};
+use super::pool::{self, Pool};
+use super::xfs::Mount;
+use crate::agent::while_paused;
+use crate::freezer::require_before;
+
+/// So many differences are shared by one call, for which the volume's writes wait some milliseconds.
+const DIFFERENCES_PER_CALL: usize = 64;
+const MAX_LIVE_ROUNDS: usize = 6;
+const SHORT_ROUND: Duration = Duration::from_millis(50);
+
+pub struct Mirror {
+    pool: Pool,
+    attachment: Attachment,
+    pub mode: Mode,
+    pub image: File,
+    /// It has no name, unless it becomes a snapshot.
+    pub copy: File,
+}
+
+impl Mirror {
+    /// Makes a first copy. Fails if the pool has no room for the volume to overwrite it all.
+    pub fn new(images: &Images, name: &str) -> io::Result<Mirror> {
+        let found = images.find(&Slot::Volume(name.to_owned()))?;
+        let (image, mode) = found.ok_or_else(|| io::Error::other(format!("{name} has no image on this node")))?;
+        let (pool, copy) = (images.pool.clone(), pool::draft(&images.pool.create()?)?);
+        let (mirror, mut own) = (Mirror { pool, attachment: images.attachment(name), mode, image, copy }, 0);
+        mirror.flush()?;
+        for window in mirror.windows()? {
+            let unshared = extents::written(&mirror.image, window)?.into_iter().filter(|extent| !extent.is_shared);
+            own += unshared.map(|extent| extent.range.end - extent.range.start).sum::<u64>();
+        }
+        let _room = mirror.pool.make_room(own)?;
+        mirror.catch_up().map(|_| mirror)
+    }
+
+    pub fn flush(&self) -> io::Result<()> {
+        self.attachment.flush()
+    }
+
+    /// Fails if the pool has no room for what the volume has come to share since the first copy.
+    pub fn check_room(&self) -> io::Result<()> {
+        self.pool.make_room(0).map(drop)
+    }
+
+    /// Gives the copy the image's present length, and returns its parts.
+    pub fn windows(&self) -> io::Result<Vec<Range<u64>>> {
+        let image = self.image.metadata()?;
+        if image.nlink() == 0 {
+            return Err(io::Error::other("the volume was removed or rolled back meanwhile"));
+        }
+        self.copy.set_len(image.len())?;
+        Ok(extents::windows(image.len()).collect())
+    }
+
+    /// Brings one part up to date. If it has differed, returns the extents that the copy had there.
+    pub fn catch_up_within(&self, window: Range<u64>) -> io::Result<Option<Vec<Extent>>> {
+        let before = extents::written(&self.copy, window.clone())?;
+        let differences = extents::differences(&before, &extents::written(&self.image, window)?);
+        // XFS passes quickly over the extents between them, which it finds shared already.
+        for some in differences.chunks(DIFFERENCES_PER_CALL) {
+            extents::share(&self.image, &self.copy, some[0].0.start..some[some.len() - 1].0.end)?;
+        }
+        Ok((!differences.is_empty()).then_some(before))
+    }
+
+    /// Runs one round, and returns true if it has found a difference.
+    fn catch_up(&self) -> io::Result<bool> {
+        let (windows, mut has_differed) = (self.windows()?, false);
+        for window in &windows {
+            has_differed |= self.catch_up_within(window.clone())?.is_some();
+        }
+        // A file system that has grown meanwhile would be longer than its copy.
+        Ok(has_differed || self.windows()? != windows)
+    }
+
+    /// Mounts the copy, which then no longer equals the image.
+    pub fn mount(&self) -> io::Result<Mount> {
+        if self.mode == Mode::Block {
+            Err(io::Error::other("a block volume is never mounted"))
+        } else {
+            Mount::new(&self.copy)
+        }
+    }
+}
+
+/// Returns true if any of the mirrors has differed.
+fn round(mirrors: &[Mirror]) -> io::Result<bool> {
+    mirrors.iter().try_fold(false, |has_differed, mirror| Ok(mirror.catch_up()? || has_differed))
+}
+
+/// Catches up while the pods run, until a further round would not shorten their pause.
+pub fn approach(mirrors: &[Mirror]) -> io::Result<()> {
+    let mut last = Duration::MAX;
+    for _ in 0..MAX_LIVE_ROUNDS {
+        let begun = Instant::now();
+        mirrors.iter().try_for_each(Mirror::flush)?;
+        round(mirrors)?;
+        let before = std::mem::replace(&mut last, begun.elapsed());
+        if last < SHORT_ROUND || last > before / 4 * 3 {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// Makes all mirrors equal their volumes at one instant. Returns that, and for how long the pods that the agent holds were paused.
+pub fn settle(agent: &UnixStream, mirrors: &[Mirror], max_pause: Duration) -> io::Result<(Timestamp, Duration)> {
+    let settled = while_paused(agent, max_pause, |deadline| {
+        let time = Timestamp::now();
+        mirrors.iter().try_for_each(Mirror::flush)?;
+        while round(mirrors)? {
+            require_before(deadline)?;
+        }
+        Ok(time)
+    })?;
+    mirrors.first().map_or(Ok(()), Mirror::check_room).map(|()| settled)
+}

@@ -1,0 +1,20 @@
+//! The images behind the volumes of the class `sized`, and their snapshots. All of it blocks, and any process may call it.
+//!
+//! Each image is a file in a [`Pool`], with XFS in it or with a pod's raw blocks, and a snapshot is a reflink copy of that file. An image
+//! is built in a file without a name, of which a crash leaves nothing. Only such a file is ever formatted.
+
+mod attachment;
+mod balloon;
+pub(crate) mod extents;
+mod images;
+mod loop_device;
+pub(crate) mod mirror;
+mod pool;
+pub mod snapshots;
+#[cfg(test)]
+mod tests;
+mod xfs;
+
+pub use images::{Images, Slot};
+pub use pool::{Pool, Reserve, Usage};
+pub use xfs::find_mkfs;

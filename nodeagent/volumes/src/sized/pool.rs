@@ -1,0 +1,268 @@
+//! The file system with reflinks that a node's images lie in, and its room.
+//!
+//! It is the disk itself if that is XFS with reflinks, and otherwise XFS in a file. Nothing is overbooked: images are preallocated,
+//! and the pool keeps room for each volume to overwrite all that it shares with snapshots and clones.
+
+use std::collections::HashMap;
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+
+use bytesize::ByteSize;
+use keelson_files::Durable;
+use keelson_objects::storage::sized::{DIRECTORY, Mode};
+use nix::fcntl::{AT_FDCWD, AtFlags};
+use serde::{Deserialize, Serialize};
+
+use super::balloon::{self, Balloon};
+use super::extents;
+use super::xfs::{self, Mount};
+use crate::kernel::Disk;
+use crate::untrusted::if_found;
+
+const NATIVE: &str = "images";
+const FILE: &str = "pool.xfs";
+const MOUNT_POINT: &str = "pool";
+/// A pool in a file keeps at least this much free for its metadata, and at most three times as much.
+const MIN_SLACK_BYTES: u64 = 32 << 20;
+/// What an empty pool in a file takes of its disk.
+const EMPTY_POOL_BYTES: u64 = 224 << 20;
+/// A write to a shared block allocates the aligned piece of this size around it (`XFS_DEFAULT_COWEXTSZ_HINT`).
+const COPY_ON_WRITE_BYTES: u64 = 128 << 10;
+
+/// How much of the disk images must leave free: these bytes, and this share of its size.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub struct Reserve {
+    pub bytes: u64,
+    pub share: f64,
+}
+
+#[derive(Clone, Debug)]
+pub struct Pool {
+    /// The node's folder of volumes.
+    pub folder: PathBuf,
+    pub reserve: Reserve,
+}
+
+#[derive(Debug, Default)]
+pub struct Usage {
+    /// The bytes that further images may take.
+    pub room: u64,
+    /// The bytes that look free on the disk, but that volumes need for their writes.
+    pub promised: u64,
+    /// The length of each volume's image.
+    pub lengths: HashMap<String, u64>,
+}
+
+/// The name of an image says what it holds, so that bytes which a pod has written as a block device are never mounted.
+pub fn file_name(mode: Mode) -> &'static str {
+    match mode {
+        Mode::Filesystem => "filesystem",
+        Mode::Block => "block",
+    }
+}
+
+/// Opens a regular file for reading and writing. Another node may have sent something else under an image's name.
+pub fn open(path: &Path) -> io::Result<File> {
+    if !path.symlink_metadata()?.is_file() {
+        return Err(io::Error::other(format!("{} is not a regular file", path.display())));
+    }
+    File::options().read(true).write(true).open(path)
+}
+
+/// Opens the image that a directory has, if any.
+pub fn image_in(directory: &Path) -> io::Result<Option<(File, Mode)>> {
+    for mode in [Mode::Filesystem, Mode::Block] {
+        if let Some(image) = if_found(open(&directory.join(file_name(mode))))? {
+            return Ok(Some((image, mode)));
+        }
+    }
+    Ok(None)
+}
+
+/// Creates a file without a name on the file system of a directory.
+pub fn draft(directory: &Path) -> io::Result<File> {
+    File::options().read(true).write(true).mode(0o600).custom_flags(libc::O_TMPFILE).open(directory)
+}
+
+/// Gives a draft a name that does not exist yet, durably.
+pub fn link(draft: &File, path: &Path) -> io::Result<()> {
+    draft.sync_all()?;
+    nix::unistd::linkat(AT_FDCWD, &xfs::descriptor_path(draft), AT_FDCWD, path, AtFlags::AT_SYMLINK_FOLLOW)?;
+    // ext4 without a journal writes the new count of links only with the file.
+    draft.sync_all()?;
+    keelson_files::sync(path.parent().unwrap_or(path))
+}
+
+/// Locks a directory against other threads and processes, until the file is dropped.
+pub fn lock(directory: &Path) -> io::Result<File> {
+    let file = File::open(directory)?;
+    file.lock().map(|()| file)
+}
+
+/// Lists a directory, which may be missing, without its hidden entries.
+pub fn names_in(directory: &Path) -> io::Result<Vec<String>> {
+    let mut names = Vec::new();
+    for entry in if_found(fs::read_dir(directory))?.into_iter().flatten() {
+        names.extend(entry?.file_name().into_string().ok().filter(|name| !name.starts_with('.')));
+    }
+    Ok(names)
+}
+
+impl Pool {
+    pub fn new(folder: &Path) -> Pool {
+        Pool { folder: folder.to_owned(), reserve: Reserve::default() }
+    }
+
+    pub(super) fn path(&self, name: &str) -> PathBuf {
+        self.folder.join(DIRECTORY).join(name)
+    }
+
+    /// Returns the directory that has a directory for each volume, or `None` if the node has no pool. Mounts it if need be.
+    pub fn root(&self) -> io::Result<Option<PathBuf>> {
+        if !self.path(FILE).try_exists()? {
+            return Ok(self.path(NATIVE).try_exists()?.then(|| self.path(NATIVE)));
+        }
+        let root = self.path(MOUNT_POINT);
+        let is_mounted = || match root.join(balloon::NAME).try_exists() {
+            Err(error) if xfs::is_shutdown(&error) => Ok(false),
+            found => found,
+        };
+        if !is_mounted()? {
+            let _lock = lock(&self.path(""))?;
+            if !is_mounted()? {
+                xfs::unmount(&root)?;
+                Mount::new(&open(&self.path(FILE))?)?.attach(&root)?;
+                // A copy of the file may have holes. On a disk that is too full to mend that, the data must still be reachable.
+                let _ = self.balloon(&root).and_then(|balloon| balloon.leave_free(free_at(&root)?));
+            }
+        }
+        Ok(Some(root))
+    }
+
+    /// The same, but creates the pool if there is none.
+    pub fn create(&self) -> io::Result<PathBuf> {
+        loop {
+            if let Some(root) = self.root()? {
+                return Ok(root);
+            }
+            let home = self.path("");
+            [&self.folder, &home].into_iter().try_for_each(|directory| Durable.create_directory(directory, 0o700))?;
+            let _lock = lock(&home)?;
+            if has_xfs_reflinks(&home)? {
+                Durable.create_directory(&self.path(NATIVE), 0o700)?;
+            } else if !self.path(FILE).try_exists()? {
+                self.require_room(EMPTY_POOL_BYTES)?;
+                let file = draft(&home)?;
+                file.set_len(xfs::TWO_GROUPS_BYTES)?;
+                xfs::format(&file, true)?;
+                let mount = Mount::new(&file)?;
+                Balloon::open(file.try_clone()?, &mount.path())?.leave_free(MIN_SLACK_BYTES)?;
+                drop(mount);
+                link(&file, &self.path(FILE))?;
+            }
+        }
+    }
+
+    fn balloon<'a>(&self, root: &'a Path) -> io::Result<Balloon<'a>> {
+        Balloon::open(open(&self.path(FILE))?, root)
+    }
+
+    /// Makes room for so many more bytes, or fails. The room is the caller's to allocate until it drops the returned lock.
+    pub(crate) fn make_room(&self, bytes: u64) -> io::Result<File> {
+        let root = self.create()?;
+        let lock = lock(&root)?;
+        self.fit(&root, survey(&root)?.promised.saturating_add(bytes)).map(|()| lock)
+    }
+
+    /// Returns a preallocated file without a name.
+    pub(crate) fn allocate(&self, length: u64) -> io::Result<File> {
+        let (_room, file) = (self.make_room(length)?, draft(&self.create()?)?);
+        extents::fill(&file, length).map(|()| file)
+    }
+
+    /// The same, under a name in the pool.
+    pub(crate) fn allocate_as(&self, path: &Path, length: u64) -> io::Result<()> {
+        link(&self.allocate(length)?, path)
+    }
+
+    /// Sees to it that the pool has `needed` bytes free. One in a file gives the rest back to its disk.
+    fn fit(&self, root: &Path, needed: u64) -> io::Result<()> {
+        if root.ends_with(NATIVE) {
+            return self.require_room(needed);
+        }
+        let (free, slack) = (free_at(root)?, MIN_SLACK_BYTES + needed / 256);
+        let [least, wanted, most] = [1, 2, 3].map(|times| needed.saturating_add(times * slack));
+        if (least..most).contains(&free) {
+            return Ok(());
+        }
+        self.require_room(wanted.saturating_sub(free))?;
+        self.balloon(root)?.leave_free(wanted)
+    }
+
+    fn room_on_disk(&self) -> io::Result<u64> {
+        let Disk { size, free } = Disk::of(File::open(self.nearest_directory())?)?;
+        Ok(free.saturating_sub(self.reserve.bytes).saturating_sub((size as f64 * self.reserve.share) as u64))
+    }
+
+    /// Returns the folder of volumes, or the directory above it that exists.
+    pub fn nearest_directory(&self) -> &Path {
+        self.folder.ancestors().find(|directory| directory.exists()).unwrap_or(&self.folder)
+    }
+
+    fn require_room(&self, bytes: u64) -> io::Result<()> {
+        let room = self.room_on_disk()?;
+        if bytes <= room {
+            return Ok(());
+        }
+        let why = format!("the node's disk has room for {}, and {} are needed", ByteSize(room), ByteSize(bytes));
+        Err(io::Error::new(io::ErrorKind::StorageFull, why))
+    }
+
+    /// Gives back the room that is no longer needed, and measures. That reads the extents of all images.
+    pub fn trim(&self) -> io::Result<Usage> {
+        // The pool's metadata and slack grow with what is in it.
+        let usable = |overhead: u64| self.room_on_disk().map(|room| room.saturating_sub(overhead) / 64 * 63);
+        let Some(root) = self.root()? else { return Ok(Usage { room: usable(EMPTY_POOL_BYTES)?, ..Usage::default() }) };
+        let _lock = lock(&root)?;
+        let mut usage = survey(&root)?;
+        match self.fit(&root, usage.promised) {
+            Err(error) if error.kind() != io::ErrorKind::StorageFull => return Err(error),
+            _ if root.ends_with(NATIVE) => {}
+            _ => usage.promised = usage.promised.saturating_sub(free_at(&root)?),
+        }
+        Ok(Usage { room: usable(usage.promised + MIN_SLACK_BYTES)?, ..usage })
+    }
+}
+
+fn free_at(directory: &Path) -> io::Result<u64> {
+    Ok(Disk::of(File::open(directory)?)?.free)
+}
+
+/// Btrfs has reflinks too, but moves and compresses extents, so that their addresses do not tell what has changed.
+fn has_xfs_reflinks(directory: &Path) -> io::Result<bool> {
+    let (one, other) = (draft(directory)?, draft(directory)?);
+    one.set_len(COPY_ON_WRITE_BYTES)?;
+    let is_xfs = nix::sys::statfs::fstatfs(&one)?.filesystem_type().0 == 0x5846_5342;
+    Ok(is_xfs && extents::share(&one, &other, 0..COPY_ON_WRITE_BYTES).is_ok())
+}
+
+/// Lists the volumes' images, and adds up what they would allocate if each of their blocks were written.
+fn survey(root: &Path) -> io::Result<Usage> {
+    let mut usage = Usage::default();
+    for name in names_in(root)? {
+        let Some((image, _)) = image_in(&root.join(&name))? else { continue };
+        let (length, mut counted) = (image.metadata()?.len(), 0);
+        for window in extents::windows(length) {
+            let own = extents::map(&image, window.clone())?.into_iter().filter(|extent| !extent.is_shared);
+            for lacking in extents::gaps(window, own.map(|extent| extent.range)) {
+                let start = (lacking.start / COPY_ON_WRITE_BYTES * COPY_ON_WRITE_BYTES).max(counted);
+                counted = lacking.end.next_multiple_of(COPY_ON_WRITE_BYTES);
+                usage.promised += counted - start;
+            }
+        }
+        usage.lengths.insert(name, length);
+    }
+    Ok(usage)
+}

@@ -1,0 +1,161 @@
+//! Formats, mounts and grows XFS in a file.
+
+use std::ffi::{CStr, CString};
+use std::fs::{self, File};
+use std::io;
+use std::os::fd::{AsRawFd as _, FromRawFd as _, OwnedFd};
+use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use keelson_files::Volatile;
+use nix::errno::Errno;
+use nix::mount::{MntFlags, umount2};
+
+use super::loop_device::{LoopDevice, SECTOR_BYTES};
+use crate::untrusted::if_found;
+
+const BLOCK_BYTES: u64 = 4096;
+/// The share of the space that inodes may take. Each growth has to state it again.
+const MAX_INODE_PERCENT: u32 = 25;
+/// XFS grows by allocation groups of the first size, so an image up to this length begins with as few as it may.
+pub const TWO_GROUPS_BYTES: u64 = 8 << 30;
+/// What Linux 5.10 mounts, whatever newer tools would choose: a volume may move to an older node. A tool refuses a name that it lacks.
+const FEATURES: [(&str, &str, u8); 6] = [
+    ("-m", "bigtime", 1),
+    ("-m", "rmapbt", 0),
+    ("-m", "metadir", 0),
+    ("-i", "nrext64", 0),
+    ("-i", "exchange", 0),
+    ("-n", "parent", 0),
+];
+
+pub fn find_mkfs() -> io::Result<PathBuf> {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let directories = std::env::split_paths(&path).chain(["/usr/sbin".into(), "/sbin".into()]);
+    let found = directories.map(|directory| directory.join("mkfs.xfs")).find(|program| program.is_file());
+    found.ok_or_else(|| io::Error::other("mkfs.xfs is missing: install the package xfsprogs"))
+}
+
+/// Formats a file that has never had a name, and so holds nobody's data. Reflinks cost almost a percent of the space.
+pub fn format(draft: &File, has_reflinks: bool) -> io::Result<()> {
+    let (program, file) = (find_mkfs()?, draft.metadata()?);
+    if file.nlink() > 0 {
+        return Err(io::Error::other("a file that may hold data is never formatted"));
+    }
+    let usage = String::from_utf8_lossy(&Command::new(&program).output()?.stderr).into_owned();
+    let mut mkfs = Command::new(program);
+    // Without -K, it gives the preallocated blocks away.
+    let fixed = format!("-q -K -b size={BLOCK_BYTES} -s size={SECTOR_BYTES} -l size=64m -i maxpct={MAX_INODE_PERCENT}");
+    mkfs.args(fixed.split(' ')).args(["-m", &format!("reflink={}", u8::from(has_reflinks))]);
+    for (section, name, value) in FEATURES.into_iter().filter(|(_, name, _)| usage.contains(&format!("{name}="))) {
+        mkfs.args([section, &format!("{name}={value}")]);
+    }
+    if file.len() <= TWO_GROUPS_BYTES {
+        mkfs.args(["-d", "agcount=2"]);
+    }
+    let output = mkfs.arg("/proc/self/fd/0").stdin(draft.try_clone()?).output()?;
+    if output.status.success() {
+        return Ok(());
+    }
+    Err(io::Error::other(format!("mkfs.xfs has failed: {:.300}", String::from_utf8_lossy(&output.stderr).trim())))
+}
+
+/// A mount that is in no directory. It goes when it is dropped or its process dies, unless it is attached.
+pub struct Mount(OwnedFd);
+
+impl Mount {
+    /// Mounts an image, and replays its log. One that is still mounted in another namespace is shared with that.
+    pub fn new(image: &File) -> io::Result<Mount> {
+        let device = LoopDevice::attach(image, true)?;
+        let mount =
+            Mount::of_device(&CString::new(device.path.as_os_str().as_bytes())?).map_err(|errno| match errno {
+                Errno::ENODEV => io::Error::other("the kernel has no XFS: install its modules"),
+                _ => io::Error::other(format!(
+                    "cannot mount the image, which stays as it is: {}; see `dmesg` on its node",
+                    errno.desc()
+                )),
+            })?;
+        match mount.path().metadata() {
+            Ok(_) => Ok(mount),
+            Err(_) => Err(io::Error::other(format!(
+                "its file system has shut down, and {} is still in use",
+                device.path.display()
+            ))),
+        }
+    }
+
+    fn of_device(device: &CStr) -> nix::Result<Mount> {
+        let address = |text: Option<&CStr>| text.map_or(std::ptr::null(), CStr::as_ptr);
+        // A copy keeps the UUID of its source, since changing that would need a clean log.
+        let steps = [
+            (libc::FSCONFIG_SET_STRING, Some(c"source"), Some(device)),
+            (libc::FSCONFIG_SET_FLAG, Some(c"nouuid"), None),
+            (libc::FSCONFIG_CMD_CREATE, None, None),
+        ];
+        // SAFETY: the calls get C strings that outlive them, and fsopen(2) and fsmount(2) each return a new descriptor.
+        unsafe {
+            let own =
+                |result: libc::c_long| Errno::result(result).map(|descriptor| OwnedFd::from_raw_fd(descriptor as i32));
+            let context = own(libc::syscall(libc::SYS_fsopen, c"xfs".as_ptr(), libc::FSOPEN_CLOEXEC))?;
+            for (command, key, value) in steps {
+                Errno::result(libc::syscall(
+                    libc::SYS_fsconfig,
+                    context.as_raw_fd(),
+                    command,
+                    address(key),
+                    address(value),
+                    0,
+                ))?;
+            }
+            own(libc::syscall(libc::SYS_fsmount, context.as_raw_fd(), libc::FSMOUNT_CLOEXEC, 0)).map(Mount)
+        }
+    }
+
+    /// Returns a path by which this process reaches the mount's root.
+    pub fn path(&self) -> PathBuf {
+        descriptor_path(&self.0)
+    }
+
+    pub fn attach(self, point: &Path) -> io::Result<()> {
+        Volatile.create_directory(point, 0o700)?;
+        let (point, flags) = (CString::new(point.as_os_str().as_bytes())?, libc::MOVE_MOUNT_F_EMPTY_PATH);
+        // SAFETY: the call gets an open descriptor, and C strings that outlive it.
+        Errno::result(unsafe {
+            libc::syscall(libc::SYS_move_mount, self.0.as_raw_fd(), c"".as_ptr(), libc::AT_FDCWD, point.as_ptr(), flags)
+        })?;
+        Ok(())
+    }
+}
+
+pub fn descriptor_path(file: &impl std::os::fd::AsRawFd) -> PathBuf {
+    format!("/proc/self/fd/{}", file.as_raw_fd()).into()
+}
+
+/// Unmounts and removes a mount point. The removal also ends its copies in the namespaces of pods that have the host's root.
+pub fn unmount(point: &Path) -> io::Result<()> {
+    while umount2(point, MntFlags::MNT_DETACH).is_ok() {}
+    if_found(fs::remove_dir(point)).map(drop)
+}
+
+/// Makes a mounted file system fill its image, which has this length now.
+pub fn grow(root: &Path, length: u64) -> io::Result<()> {
+    /// This is `xfs_growfs_data` of xfs_fs.h.
+    #[repr(C)]
+    struct Growth {
+        blocks: u64,
+        max_inode_percent: u32,
+    }
+    let (root, growth) =
+        (File::open(root)?, Growth { blocks: length / BLOCK_BYTES, max_inode_percent: MAX_INODE_PERCENT });
+    LoopDevice::by_number(root.metadata()?.dev())?.resize()?;
+    // SAFETY: the argument has the kernel's layout, and is only read.
+    Errno::result(unsafe { libc::ioctl(root.as_raw_fd(), libc::_IOW::<Growth>(b'X'.into(), 110), &raw const growth) })?;
+    Ok(())
+}
+
+/// XFS shuts down when it cannot write its log, and then fails each call in this way until it is mounted anew.
+pub fn is_shutdown(error: &io::Error) -> bool {
+    error.raw_os_error() == Some(libc::EIO)
+}
