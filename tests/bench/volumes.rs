@@ -49,6 +49,14 @@ pub fn postgres() -> Result<()> {
     rate("sized")?;
     measure("sized, a restart in place", &|| server.kubectl("delete pod db-0"))?;
     measure("sized, a move", &move_over)?;
+    for worker in &workers {
+        print!(
+            "{}",
+            worker
+                .shell(&format!("grep -rh 'copied a volume' {}/var/log/keelson", worker.cluster.root().display()))
+                .unwrap_or_default()
+        );
+    }
     for name in ["first", "second", "third"] {
         measure(&format!("the {name} snapshot"), &|| command(&format!("volume snapshot db --name={name}")))?;
         rate("sized, just after it")?;

@@ -16,7 +16,7 @@ use futures::stream::{FuturesUnordered, StreamExt as _};
 use keelson_client::informer::{Informer, InformerOptions};
 use keelson_objects::storage::directories::NODE;
 use keelson_process::{Backoff, BoxError, supervised};
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep};
 
 use crate::untrusted::{FILE_SYSTEM_TIMEOUT, blocking_within};
 use plan::{Findings, Job};
@@ -43,7 +43,7 @@ async fn run_jobs(shared: &Shared) {
     // Each job that has failed has the number of its failures, and the time of its next attempt.
     let mut failed: HashMap<Job, (u32, Instant)> = HashMap::new();
     loop {
-        let (findings, next_poll) = (inspect(shared).await, Instant::now() + POLL);
+        let findings = inspect(shared).await;
         if findings.is_some() && content_changes.is_none() {
             let (context, own) =
                 (&shared.context, InformerOptions::default().labels(format!("{NODE}={}", shared.context.node.name)));
@@ -54,7 +54,7 @@ async fn run_jobs(shared: &Shared) {
                     .subscribe(),
             );
         }
-        let needs_polls = findings.is_some() || !failed.is_empty();
+        let has_pool = findings.is_some();
         let jobs = plan::jobs(&shared.own_volumes(), &shared.own_contents(), findings.unwrap_or_default());
         failed.retain(|job, _| jobs.contains(job));
         for job in jobs {
@@ -79,8 +79,16 @@ async fn run_jobs(shared: &Shared) {
             }
             batch = volume_changes.batch() => if batch.is_none() { return },
             Some(_) = async { content_changes.as_mut()?.batch().await } => {}
-            () = sleep_until(next_poll), if needs_polls => {}
+            () = sleep(POLL), if !failed.is_empty() => {}
+            () = until_finding(shared), if has_pool => {}
         }
+    }
+}
+
+async fn until_finding(shared: &Shared) {
+    sleep(POLL).await;
+    while inspect(shared).await == Some(Findings::default()) {
+        sleep(POLL).await;
     }
 }
 

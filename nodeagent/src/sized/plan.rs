@@ -7,7 +7,7 @@ use keelson_client::local_volumes::image_mode;
 use keelson_client::snapshots::VolumeSnapshotContent;
 use keelson_objects::storage::moves;
 use keelson_objects::storage::sized::{Action, Source, State};
-use keelson_objects::storage::snapshots::{FINALIZER, MAX_TOGETHER, TOGETHER};
+use keelson_objects::storage::snapshots::{FINALIZER, MAX_TOGETHER, SCHEDULED, TOGETHER};
 
 use crate::local_volumes::is_wanted;
 use crate::volumes::provision;
@@ -47,7 +47,7 @@ impl Job {
 }
 
 /// The names of the volumes that need work by what is on the disk.
-#[derive(Default)]
+#[derive(Default, PartialEq)]
 pub struct Findings {
     pub shut_down: Vec<String>,
     pub converted: Vec<String>,
@@ -82,6 +82,24 @@ pub fn of_volume(volume: &PersistentVolume, converted: &[String]) -> Option<Job>
         return state.source.map(|_| Job::Populate(name));
     }
     state.grow_to.filter(|wanted| state.report.grown < Some(*wanted)).map(|wanted| Job::Grow(name, wanted))
+}
+
+/// Returns true while a clone, or a snapshot that somebody has asked for, is yet to be made of this volume. A rollback waits for that.
+pub fn is_to_be_copied(name: &str, volumes: &[Arc<PersistentVolume>], contents: &[Arc<VolumeSnapshotContent>]) -> bool {
+    let is_clone = |it: &Arc<PersistentVolume>| {
+        is_wanted(it) && State::of(&it.metadata.annotations).source == Some(Source::Volume(name.to_owned()))
+    };
+    let is_pending = |it: &Arc<VolumeSnapshotContent>| {
+        let is_scheduled = it.metadata.labels.as_ref().is_some_and(|labels| labels.contains_key(SCHEDULED));
+        it.spec.source.volume_handle.as_deref() == Some(name) && it.status.ready_to_use != Some(true) && !is_scheduled
+    };
+    volumes.iter().any(is_clone) || contents.iter().any(is_pending)
+}
+
+/// Returns the ID of the data that goes with a deleted content. An administrator may have given several contents one handle.
+pub fn data_to_erase<'a>(deleted: &'a VolumeSnapshotContent, all: &[Arc<VolumeSnapshotContent>]) -> Option<&'a str> {
+    let is_shared = all.iter().any(|other| other.id() == deleted.id() && other.metadata.deletion_timestamp.is_none());
+    deleted.id().filter(|_| deleted.spec.deletion_policy == "Delete" && !is_shared)
 }
 
 /// Returns the snapshot from which a volume is yet to be created, or to which it is rolled back.
@@ -147,6 +165,13 @@ mod tests {
                 ("v".into(), json!({"local": {"path": "/v", "fsType": "xfs"}}));
             assert_eq!(of_volume(&from_value(volume.clone()).unwrap(), &[name()]), expected, "{volume}");
         }
+    }
+
+    #[test]
+    fn data_stays_while_another_content_names_it() {
+        let deleted = from_value(json!({"metadata": {"name": "a"}, "spec": {"deletionPolicy": "Delete"}})).unwrap();
+        let other = from_value(json!({"spec": {"source": {"snapshotHandle": "node/a"}}})).unwrap();
+        assert_eq!([data_to_erase(&deleted, &[]), data_to_erase(&deleted, &[other])], [Some("a"), None]);
     }
 
     #[test]

@@ -57,11 +57,13 @@ pub async fn watch(shared: &Shared) {
     loop {
         let has_pool = watcher.check(shared).await.unwrap_or_else(|error| {
             tracing::warn!(%error, "cannot report the room for sized volumes, trying again");
+            watcher.measured_at = None;
             true
         });
         if has_pool {
             tokio::time::sleep(POLL).await;
             changes.take_ready();
+            registrations.take_ready();
             continue;
         }
         tokio::select! {
@@ -70,6 +72,10 @@ pub async fn watch(shared: &Shared) {
             () = tokio::time::sleep(POLL_WITHOUT_POOL) => {}
         }
     }
+}
+
+fn count_changes(shared: &Shared) -> u64 {
+    shared.volumes.store().changes() + shared.contents.get().map_or(0, |contents| contents.store().changes())
 }
 
 /// Returns the readings of the disk, and the free bytes of the pool if there is one.
@@ -82,16 +88,20 @@ impl Watcher {
     /// Returns whether the node has a pool.
     async fn check(&mut self, shared: &Shared) -> Result<bool, BoxError> {
         let Some(node) = shared.nodes.get("", &shared.context.node.name) else { return Ok(false) };
-        let changes =
-            shared.volumes.store().changes() + shared.contents.get().map_or(0, |contents| contents.store().changes());
-        // These are read before the disk, so that the room of what has gone from them shows in the measurement.
-        let (volumes, contents) = (shared.own_volumes(), shared.own_contents());
+        let changes = count_changes(shared);
         let (mut disk, in_pool) = shared.on_disk("", |images, _| read_levels(&images.pool)).await?;
         let levels = [disk.disk.free, in_pool.unwrap_or(0)];
-        if self
+        let is_stale = self
             .measured_at
-            .is_none_or(|(then, seen)| seen != changes || differ(then[0], levels[0]) || differ(then[1], levels[1]))
-        {
+            .is_none_or(|(then, seen)| seen != changes || differ(then[0], levels[0]) || differ(then[1], levels[1]));
+        let reported = Room::of(&node.metadata.annotations);
+        let is_at_rest = !is_stale && self.needed_since.is_none() && !self.is_short(shared, disk);
+        if is_at_rest && in_pool.is_some() && matches!(reported, Some(Room::Bytes(_))) {
+            return Ok(true);
+        }
+        let (volumes, contents) = (shared.own_volumes(), shared.own_contents());
+        // The room of what has gone from these must show in the measurement, or more would be given up than is needed.
+        if is_stale || changes != count_changes(shared) {
             let measure = |pool: &Pool| {
                 let incoming = pool.root()?.map_or(Ok(0), |root| Transit::new(&root).incoming_image_bytes())?;
                 Ok((pool.trim()?, incoming, read_levels(pool)?.0))
@@ -100,12 +110,11 @@ impl Watcher {
             self.measured_at = Some((levels, changes));
         }
         if in_pool.is_some() {
-            disk.disk.free = disk.disk.free.saturating_sub(self.usage.promised);
-            self.make_room(shared, &node, room::is_short(disk, &shared.thresholds), &volumes, &contents).await?;
+            self.make_room(shared, &node, self.is_short(shared, disk), &volumes, &contents).await?;
         }
         let taken: u64 = volumes.iter().map(|volume| self.length(volume)).sum();
         let room = obstacle().map_or(Room::Bytes(self.usage.room + self.incoming + taken), Room::Unusable);
-        let is_reported = match (Room::of(&node.metadata.annotations), &room) {
+        let is_reported = match (reported, &room) {
             (Some(Room::Bytes(reported)), Room::Bytes(now)) => !differ(reported.saturating_sub(taken), now - taken),
             (reported, _) => reported.as_ref() == Some(&room),
         };
@@ -114,6 +123,11 @@ impl Watcher {
             shared.context.client.all::<Node>().patch(&shared.context.node.name, &patch).await?;
         }
         Ok(in_pool.is_some())
+    }
+
+    fn is_short(&self, shared: &Shared, mut readings: Readings) -> bool {
+        readings.disk.free = readings.disk.free.saturating_sub(self.usage.promised);
+        room::is_short(readings, &shared.thresholds)
     }
 
     fn length(&self, volume: &PersistentVolume) -> u64 {
@@ -158,7 +172,7 @@ impl Watcher {
             context.recorder.warning(&reference(node), "VolumeRoomShort", message);
         }
         if let Some(oldest) = room::next_to_go(&released, Timestamp::now()) {
-            self.needed_since = None;
+            self.needed_since = Some(Instant::now());
             end_period(context, oldest).await;
         } else if let Some(oldest) = next_snapshot_to_go(contents).filter(|_| is_short && released.is_empty()) {
             let message = "The scheduled snapshot is deleted early, because its disk is short of room";

@@ -8,6 +8,7 @@ use keelson_client::Patch;
 use keelson_client::local_volumes::capacity_bytes;
 use keelson_client::snapshots::VolumeSnapshotContent;
 use keelson_copier::frame;
+use keelson_objects::storage::sized::State;
 use keelson_objects::storage::snapshots::{FINALIZER, handle};
 use keelson_process::BoxError;
 use nodeagent_volumes::sized::Slot;
@@ -15,6 +16,7 @@ use nodeagent_volumes::sized::snapshots::{ARGUMENT, Facts, Order, Reply, facts};
 use serde_json::json;
 use tokio::sync::Semaphore;
 
+use super::plan;
 use super::shared::Shared;
 use crate::backups::start_copier;
 use crate::copiers::STALL_TIMEOUT;
@@ -26,11 +28,12 @@ static COPIERS: Semaphore = Semaphore::const_new(4);
 pub async fn take(shared: &Shared, wanted: &[(&str, &str)]) -> Result<Duration, BoxError> {
     let (_permit, mut orders) = (COPIERS.acquire().await?, Vec::new());
     for &(volume, id) in wanted {
-        orders.push(Order {
-            volume: volume.to_owned(),
-            capacity: capacity_bytes(&shared.provide(volume).await?),
-            id: id.to_owned(),
-        });
+        let found = shared.fetch(volume).await?;
+        // A volume that waits for a rollback is given to no pod, and yet this snapshot has to come first.
+        if State::of(&found.metadata.annotations).operation.is_none() {
+            shared.provide(volume).await?;
+        }
+        orders.push(Order { volume: volume.to_owned(), capacity: capacity_bytes(&found), id: id.to_owned() });
     }
     let over = shared.context.process.shutdown.token().child_token();
     let mut copier = start_copier(ARGUMENT, shared.context.clone(), shared.pods.clone(), over.clone())?;
@@ -109,7 +112,7 @@ pub async fn delete(shared: &Shared, name: &str) -> Result<(), BoxError> {
     let Some(content) = api.find(name).await?.filter(|content| content.metadata.deletion_timestamp.is_some()) else {
         return Ok(());
     };
-    if let Some(id) = content.id().filter(|_| content.spec.deletion_policy == "Delete") {
+    if let Some(id) = plan::data_to_erase(&content, &shared.own_contents()) {
         shared.on_disk(id, |images, id| images.remove(&Slot::Snapshot(id.to_owned()))).await?;
     }
     let others =

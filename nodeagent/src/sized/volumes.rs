@@ -89,8 +89,10 @@ pub async fn operate(shared: &Shared, name: &str) -> Result<(), BoxError> {
     let work = async {
         let fence = loop {
             match fence_if_unused(&shared.context, &shared.pods, &volume).await? {
-                Some(fence) => break fence,
-                None => tokio::time::sleep(POLL).await,
+                Some(fence) if !plan::is_to_be_copied(name, &shared.own_volumes(), &shared.own_contents()) => {
+                    break fence;
+                }
+                _ => tokio::time::sleep(POLL).await,
             }
         };
         let Some(volume) = Some(shared.fetch(name).await?).filter(is_pending) else { return Ok(()) };

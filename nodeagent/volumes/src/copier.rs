@@ -54,7 +54,7 @@ fn run(job: Job, images: &Images, link: &Arc<Link>, agent: &UnixStream) -> io::R
     Ok(match job {
         Job::Prepare { key, password } => json!(repository::prepare(link, &key, &password)?),
         Job::BackUp { volumes, max_pause } => json!(backup::back_up(link, agent, images, &volumes, max_pause)?),
-        Job::Has { name } => json!(folder.join(&name).try_exists()? || (!name.is_empty() && images.has_volume(&name)?)),
+        Job::Has { name } => json!(folder.join(&name).try_exists()? || images.has_volume(&name)?),
         Job::MovedTo { name, uid, generation } => {
             let mut departure = None;
             for transit in moves::Transit::all(&images.pool)? {

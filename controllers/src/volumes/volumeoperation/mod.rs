@@ -7,11 +7,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
-use keelson_client::Cached as _;
 use keelson_client::informer::Informer;
 use keelson_client::local_volumes::node_of;
+use keelson_client::snapshots::VolumeSnapshot;
 use keelson_client::storage::{claim_of, volume_name};
 use keelson_client::workqueue::WorkQueue;
+use keelson_client::{Cached as _, ListOptions};
 use keelson_objects::storage::sized::{OPERATION, ROLL_BACK_TO};
 
 use super::evictions;
@@ -65,7 +66,12 @@ impl Operator {
             None => None,
         };
         let origin = Origin::read_snapshot(client, namespace, snapshot).await?;
-        self.writer.apply_in_order(plan::begin_rollback(&claim, volume.as_ref(), origin)).await?;
+        let all = match origin {
+            Ok(_) => client.namespaced::<VolumeSnapshot>(namespace).list(&ListOptions::default()).await?.items,
+            // The kind may not be served.
+            Err(_) => Vec::new(),
+        };
+        self.writer.apply_in_order(plan::begin_rollback(&claim, volume.as_ref(), origin, &all)).await?;
         Ok(Some(POLL))
     }
 
@@ -87,7 +93,7 @@ impl Operator {
             if !pods::node_name(&pod).is_empty()
                 && let Err(message) = evictions::evict(client, &pod).await
             {
-                self.writer.apply(Write::warn(&claim, "VolumeOperationWaits", message)).await?;
+                self.writer.apply(Write::warn(&claim, plan::WAITS, message)).await?;
             }
         }
         Ok(Some(POLL))

@@ -3,9 +3,11 @@
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 use keelson_client::Cached as _;
 use keelson_client::local_volumes::path_on;
+use keelson_client::snapshots::VolumeSnapshot;
 use keelson_objects::storage::sized::{
     Action, FILE_SYSTEM, Mode, OPERATION, OPERATION_FAILURE, Operation, ROLL_BACK_TO, Source, State,
 };
+use keelson_objects::storage::snapshots::SCHEDULED;
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
 
@@ -14,20 +16,39 @@ use crate::objects::storage::{Notice, quantity};
 use crate::volumes::origins::{Origin, is_moving};
 use crate::volumes::writes::{Verb, Write};
 
-/// Turns the claim's request into an operation of its volume, or rejects it.
+pub const WAITS: &str = "VolumeOperationWaits";
+
+/// Turns the claim's request into an operation of its volume, or rejects it. `all` are the snapshots of its namespace.
 pub fn begin_rollback(
     claim: &PersistentVolumeClaim,
     volume: Option<&PersistentVolume>,
     snapshot: Result<Origin, String>,
+    all: &[VolumeSnapshot],
 ) -> Vec<Write> {
     let is_busy = volume.is_some_and(|volume| State::of(&volume.metadata.annotations).operation.is_some());
     let Some(prefix) = id_prefix(claim).filter(|_| !is_busy) else { return Vec::new() };
-    match validate_rollback(claim, volume, snapshot) {
-        Ok(action) => {
+    let source = |snapshot: &VolumeSnapshot| snapshot.spec.source.persistent_volume_claim_name.clone();
+    let named = all.iter().find(|it| it.metadata.name.as_deref() == meta::annotation(&claim.metadata, ROLL_BACK_TO));
+    if let Some(other) = named.and_then(source).filter(|other| other != meta::name(&claim.metadata)) {
+        return end_request(claim, Some(&format!("the snapshot is of another claim, {other}")));
+    }
+    // Whoever has asked for one may count on it for the writes that the rollback discards.
+    let is_pending = |it: &&VolumeSnapshot| {
+        source(it) == claim.metadata.name
+            && it.status.ready_to_use != Some(true)
+            && meta::label(&it.metadata, SCHEDULED).is_none()
+    };
+    match (validate_rollback(claim, volume, snapshot), all.iter().find(is_pending)) {
+        (Ok(_), Some(pending)) => {
+            let message =
+                format!("The rollback waits until the snapshot {} is ready or deleted", meta::name(&pending.metadata));
+            vec![Write::warn(claim, WAITS, message)]
+        }
+        (Ok(action), None) => {
             let operation = Operation { id: format!("{prefix}{}", claim.resource_version()), action };
             Vec::from_iter(volume.map(|volume| Write::annotate(volume, json!({OPERATION: operation}))))
         }
-        Err(why) => end_request(claim, Some(&why)),
+        (Err(why), _) => end_request(claim, Some(&why)),
     }
 }
 
@@ -53,9 +74,11 @@ fn validate_rollback(
 }
 
 /// Returns how the ID of the rollback that the claim asks for begins. It has a hash of the snapshot's name, so that a request for
-/// another snapshot does not count as fulfilled by this one.
+/// another snapshot does not count as fulfilled by this one. A deleted claim asks for none.
 fn id_prefix(claim: &PersistentVolumeClaim) -> Option<String> {
-    let hash = Sha256::digest(meta::annotation(&claim.metadata, ROLL_BACK_TO)?);
+    let hash = Sha256::digest(
+        meta::annotation(&claim.metadata, ROLL_BACK_TO).filter(|_| claim.metadata.deletion_timestamp.is_none())?,
+    );
     Some(format!("{}-{:08x}-", claim.uid(), u32::from_be_bytes([hash[0], hash[1], hash[2], hash[3]])))
 }
 
@@ -116,7 +139,8 @@ mod tests {
         let source = Source::Snapshot(cluster.annotation("data", ROLL_BACK_TO).unwrap_or_default().to_owned());
         let origin = Origin { source, node: "a".into(), shape: Shape { mode: Mode::Filesystem, capacity: 1 << 30 } };
         let ending = end(&volume, Some(&claim), Some(&node)).unwrap_or_default();
-        begin_rollback(&claim, Some(&volume), Ok(origin)).into_iter().chain(ending).take(1).collect()
+        let all = Vec::from_iter(cluster.objects.get("other").cloned().map(object));
+        begin_rollback(&claim, Some(&volume), Ok(origin), &all).into_iter().chain(ending).take(1).collect()
     }
 
     fn request(cluster: &mut Cluster, snapshot: Option<&str>) -> Option<Operation> {
@@ -144,6 +168,27 @@ mod tests {
             let expected = snapshot.map(|name| Action::RollBack { snapshot: name.to_owned() });
             assert_eq!(request(&mut cluster, snapshot).map(|operation| operation.action), expected);
         }
+    }
+
+    #[test]
+    fn a_rollback_waits_for_pending_snapshots_and_ends_with_its_claim() {
+        let mut cluster = Cluster::with_claims(&["data"]);
+        for (name, change, is_begun) in [
+            ("other", json!({"spec": {"source": {"persistentVolumeClaimName": "data"}}}), false),
+            ("other", json!({"status": {"readyToUse": true}}), true),
+            ("data", json!({"metadata": {"finalizers": ["a"], "deletionTimestamp": "2026-01-01T00:00:00Z"}}), false),
+        ] {
+            cluster.patch(name, change);
+            assert_eq!(request(&mut cluster, Some("s")).is_some(), is_begun);
+        }
+    }
+
+    #[test]
+    fn the_snapshot_of_another_claim_is_rejected() {
+        let mut cluster = Cluster::with_claims(&["data"]);
+        cluster.patch("other", json!({"spec": {"source": {"persistentVolumeClaimName": "log"}}}));
+        assert_eq!(request(&mut cluster, Some("other")), None);
+        assert_eq!(cluster.annotation("data", OPERATION_FAILURE), Some("the snapshot is of another claim, log"));
     }
 
     #[test]

@@ -37,8 +37,12 @@ impl Attachment {
         )
     }
 
-    /// Returns true if the volume's file system, or the pool under it, has shut down.
     pub fn has_shut_down(&self) -> bool {
+        self.path.metadata().is_err_and(|error| xfs::is_shutdown(&error))
+    }
+
+    /// Returns true also if only the pool under the volume has shut down.
+    pub fn is_dead(&self) -> bool {
         let backing = self.device().and_then(|device| device.map(|device| device.backing()).transpose());
         backing.is_err_and(|error| xfs::is_shutdown(&error))
     }
@@ -79,7 +83,7 @@ impl Attachment {
         let device = match image {
             Some(image) => LoopDevice::find(image)?,
             // An image in a pool that has shut down cannot be opened.
-            None => self.device().ok().flatten().filter(|_| self.has_shut_down()),
+            None => self.device().ok().flatten().filter(|_| self.is_dead()),
         };
         xfs::unmount(self.mount_point())?;
         device.map_or(Ok(()), LoopDevice::detach)

@@ -39,14 +39,14 @@ pub struct Images {
 }
 
 impl Images {
-    /// Returns `None` if the node has no pool.
+    /// Returns `None` if the node has no pool, or no file can have the name.
     fn directory(&self, slot: &Slot) -> io::Result<Option<PathBuf>> {
         let (parent, name) = match slot {
             Slot::Volume(name) => ("", name),
             Slot::Snapshot(id) => (SNAPSHOTS, id),
             Slot::Converted(name) => (CONVERTED, name),
         };
-        let name = plain_name(name.as_ref())?;
+        let Ok(name) = plain_name(name.as_ref()) else { return Ok(None) };
         Ok(self.pool.root()?.map(|root| root.join(parent).join(name)))
     }
 
@@ -221,10 +221,8 @@ impl Images {
 
     /// Returns the volumes that have to be detached and attached again.
     pub fn shut_down(&self) -> io::Result<Vec<String>> {
-        Ok(names_in(&self.pool.path(MOUNTS))?
-            .into_iter()
-            .filter(|name| self.attachment(name).has_shut_down())
-            .collect())
+        let has_failed = if self.pool.root().is_ok() { Attachment::has_shut_down } else { Attachment::is_dead };
+        Ok(names_in(&self.pool.path(MOUNTS))?.into_iter().filter(|name| has_failed(&self.attachment(name))).collect())
     }
 
     /// Returns the bytes in use of each volume that is attached. A block volume counts as full.

@@ -127,6 +127,7 @@ fn a_snapshot_is_cloned_beside_its_source_and_rolled_back_to_once() -> io::Resul
         node.create("v", SMALL)?;
         node.shell("echo early >$v/a");
         node.snapshot("echo unsynced >>$v/a")?;
+        node.images.remove(&Slot::Snapshot("../v".into()))?;
         node.shell("echo late >>$v/a");
         node.images.create_from("w", Shape { capacity: 400 * MIB, ..SMALL }, "s")?;
         node.images.attach("w", Mode::Filesystem)?;

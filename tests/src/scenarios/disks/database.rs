@@ -49,7 +49,9 @@ impl Database<'_> {
     /// Returns when pgbench is seen to commit, which also shows that the pod is not left paused.
     pub fn rows_under_load(&self) -> Result<HashSet<String>> {
         let before = eventually("PostgreSQL responds", || self.rows())?.len();
-        self.run("pidof pgbench || (setsid pgbench --no-vacuum --client=4 --rate=300 --time=3600 >/dev/null 2>&1 &)")?;
+        // As process 1, PostgreSQL inherits orphans, and takes one that fails for a crashed backend.
+        let pgbench = "pgbench --no-vacuum --client=4 --rate=300 --time=3600 || true";
+        self.run(&format!("pidof pgbench || (setsid sh -c '{pgbench}' >/dev/null 2>&1 &)"))?;
         eventually("pgbench commits", || {
             Ok(Some(self.rows()?).filter(|rows| rows.len() > before).ok_or("no new row")?)
         })

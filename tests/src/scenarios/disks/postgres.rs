@@ -120,7 +120,25 @@ pub fn seeded(class: &str) -> Result<()> {
         wait_until_empty(&workers[1 - home(&server)?].0)?;
         println!("  {} rows; {}", rows.len(), ended.failure.map_or("moved".to_owned(), |failure| failure.message));
     }
-    Ok(())
+    let _new = replace_machine(&site, &server)?;
+    database.check(&rows)
+}
+
+/// Types the manual's commands for replacing the database's machine by a new one.
+fn replace_machine(site: &Site, server: &Machine) -> Result<Machine> {
+    let (manual, gamma) = (include_str!("../../../../docs/tasks/move-volumes.md"), site.fleet.machine("gamma")?);
+    let block =
+        manual.split("## Replace").nth(1).and_then(|section| section.split("```").nth(1)).ok_or("the manual has it")?;
+    let block = block.replace("beta", NODES[home(server)?]).replace("shop", "default").replace("data-db-0", "db");
+    for line in block.lines().skip(1).filter_map(|line| line.split('#').next()) {
+        println!("$ {line}");
+        match line.trim().strip_prefix("sudo keelson ") {
+            Some("token create") => start(&gamma, &server.invitation("worker")?),
+            Some(words) => keelson(site, server, words),
+            None => server.kubectl(line.trim().trim_start_matches("kubectl ")),
+        }?;
+    }
+    Ok(gamma)
 }
 
 /// Asks for both under load, with a fault soon after. The volume then has all rows, and the snapshot those from before.

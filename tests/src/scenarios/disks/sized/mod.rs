@@ -100,9 +100,15 @@ pub fn grow_and_have_snapshots() -> Result<()> {
     let count = |pod| Result::Ok(server.run(pod, "wc -c </data/count")?.parse::<i64>()?);
     assert!(matches!(count("s-db")? - count("s-log")?, 0 | 1), "the snapshots are not of one instant");
 
-    assert_fails(server.keelson("volume rollback db --to=none --yes"), "none");
-    server.keelson("volume rollback db --to=s-db --yes")?;
-    assert_eq!(server.run("db-0", "cat /data/mark")?, "before");
+    // A snapshot that is taken while a budget holds a rollback up has the writes that the rollback discards.
+    server.machine.kubectl("create poddisruptionbudget db --selector=app=db --min-available=1")?;
+    server.machine.kubectl("annotate pvc db keelson.dev/roll-back-to=s-db")?;
+    server.wait_for_warning("VolumeOperationWaits")?;
+    server.keelson("volume snapshot db --name=safe")?;
+    server.machine.kubectl("delete poddisruptionbudget db")?;
+    server.run("db-0", "grep before /data/mark")?;
+    server.keelson("volume rollback db --to=safe --yes")?;
+    assert_eq!(server.run("db-0", "cat /data/mark")?, "after");
     server.machine.kubectl("delete volumesnapshots --all")?;
     let none_is_left = format!("! ls {}/pool/.snapshots | grep .", home(&server.machine));
     eventually("the snapshots' data is removed", || server.machine.shell(&none_is_left)).map(drop)
