@@ -60,9 +60,10 @@ pub fn is_made_in_order() -> Result<()> {
             .shell(&format!("cd {root}; fallocate -l $(($(stat -f -c '(%a - %b * 13 / 100) * %S' .))) {file}"))
     };
     leave_13_percent("first")?;
-    server.wait_for_warning("VolumeRoomShort")?;
+    server.wait_for_warning("ErasedForRoom")?;
     wait_for(1, 2)?;
     leave_13_percent("second")?;
+    server.wait_for_warning("VolumeRoomShort")?;
     wait_for(1, 1)?;
     kubectl("get volumesnapshot manual")?;
 
