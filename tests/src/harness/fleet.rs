@@ -75,6 +75,9 @@ impl Namespaces {
                     let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
                 }
             }
+            // With cgroup v1, a pod that was paused at that moment dies only when it thaws.
+            let thaw = |group: &Path| drop(std::fs::write(group.join("freezer.state"), "THAWED"));
+            visit_groups(&Path::new("/sys/fs/cgroup/freezer").join(&self.group), thaw);
             if left == 0 { Ok(()) } else { Err(format!("{left} run").into()) }
         })
     }
@@ -92,11 +95,16 @@ impl Drop for Namespaces {
     }
 }
 
-fn remove_groups(group: &Path) {
+fn remove_groups(top: &Path) {
+    visit_groups(top, |group| drop(std::fs::remove_dir(group)));
+}
+
+/// Acts on a cgroup, after those below it.
+fn visit_groups(group: &Path, action: fn(&Path)) {
     for entry in std::fs::read_dir(group).into_iter().flatten().flatten().filter(|entry| entry.path().is_dir()) {
-        remove_groups(&entry.path());
+        visit_groups(&entry.path(), action);
     }
-    let _ = std::fs::remove_dir(group);
+    action(group);
 }
 
 fn ip(words: &str) -> Result<()> {

@@ -20,6 +20,7 @@ const PARALLEL_DELETIONS: usize = 8;
 /// With their shims. `grace` is in seconds.
 pub async fn end_all(layout: &Layout, cluster: &Cluster, node: &str, grace: u32) {
     let (group, socket) = (cluster.cgroup_root(node), layout.containerd_socket(node));
+    thaw_all(&group);
     signal_all(&group, Signal::SIGTERM);
     let _ = timeout(Duration::from_secs(grace.into()), until_empty(&group, None)).await;
     kill_all(&group).await;
@@ -40,6 +41,17 @@ async fn until_empty(group: &str, signal: Option<Signal>) {
             signal_all(group, signal);
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+}
+
+/// The agent may have ended while a pod was paused for a backup or a snapshot. With cgroup v1, not even SIGKILL ends such a pod.
+fn thaw_all(group: &str) {
+    for top in group_directories(group) {
+        for (file, value) in [("freezer.state", "THAWED"), ("cgroup.freeze", "0")] {
+            if top.join(file).exists() {
+                visit(&top, &mut |directory| drop(keelson_files::overwrite(directory.join(file), value)));
+            }
+        }
     }
 }
 

@@ -50,7 +50,13 @@ pub fn always_end() -> Result<()> {
     resumes()?;
     eventually("the agent is back", || in_pod(&server, "db", ": >/data/count"))?;
     assert_eq!(get(&server, "pods/db")?["status"]["containerStatuses"][0]["restartCount"], 0);
-    hooks_run(&site, &server)
+    hooks_run(&site, &server)?;
+
+    // If no further agent starts, `down` ends the pause.
+    for state in states.lines().filter(|state| state.ends_with("freezer.state")) {
+        server.shell(&format!("echo FROZEN >{state}"))?;
+    }
+    keelson(&site, &server, "down").map(drop)
 }
 
 fn begin_backup(site: &Site, server: &Machine, flags: &str) -> Result<Background> {
