@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use clap::Parser;
+use clap::{ArgAction, Parser};
 
 use crate::Options;
 
@@ -20,4 +20,8 @@ pub struct CommandLine {
     /// starting empty [default: record.json in --data-dir].
     #[arg(long, value_name = "FILE")]
     pub member_record: Option<PathBuf>,
+    /// Vote and keep the data, but lead only until another member has caught up. The client URLs are advertised with the prefix
+    /// `witness+`, so that clients do not take them for endpoints.
+    #[arg(long, num_args = 0..=1, require_equals = true, default_value_t = false, default_missing_value = "true", action = ArgAction::Set)]
+    pub witness: bool,
 }

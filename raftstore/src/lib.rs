@@ -37,7 +37,7 @@ pub fn process() -> std::process::ExitCode {
     if let Some(command) = offline::Command::given() {
         return offline::run(command);
     }
-    let command_line::CommandLine { options, member_record } = keelson_process::configuration::parse();
+    let command_line::CommandLine { options, member_record, witness } = keelson_process::configuration::parse();
     let mut telemetry = options.telemetry.clone();
     // What openraft and sled call information is for their developers, and a member that is away is worth one line, not
     // one for each attempt. A filter of the operator's own is left alone.
@@ -46,7 +46,7 @@ pub fn process() -> std::process::ExitCode {
         telemetry.log_level.push_str(",openraft::engine::handler::replication_handler=error");
         telemetry.log_level.push_str(",openraft::core::heartbeat=error,sled=warn");
     }
-    keelson_process::main("raftstore", &telemetry, |process| member::run_with(options, member_record, process))
+    keelson_process::main("raftstore", &telemetry, |process| member::run_with(options, member_record, witness, process))
 }
 
 /// Why a member cannot start or cannot go on.

@@ -39,11 +39,16 @@ pub struct Running {
 
 /// Runs a member until the process is asked to end, or until it can go on no longer.
 pub async fn run(options: Options, process: Process) -> Result<(), Error> {
-    run_with(options, None, process).await
+    run_with(options, None, false, process).await
 }
 
-pub(crate) async fn run_with(options: Options, record: Option<PathBuf>, process: Process) -> Result<(), Error> {
-    let running = match start_with(options, record, &process).await {
+pub(crate) async fn run_with(
+    options: Options,
+    record: Option<PathBuf>,
+    is_witness: bool,
+    process: Process,
+) -> Result<(), Error> {
+    let running = match start_with(options, record, is_witness, &process).await {
         // It was told to stop before it took part.
         Err(Error::Stopped) => return Ok(()),
         started => started?,
@@ -53,10 +58,15 @@ pub(crate) async fn run_with(options: Options, record: Option<PathBuf>, process:
 
 /// Starts a member and returns when clients can use it.
 pub async fn start(options: Options, process: &Process) -> Result<Running, Error> {
-    start_with(options, None, process).await
+    start_with(options, None, false, process).await
 }
 
-async fn start_with(options: Options, record: Option<PathBuf>, process: &Process) -> Result<Running, Error> {
+async fn start_with(
+    options: Options,
+    record: Option<PathBuf>,
+    is_witness: bool,
+    process: &Process,
+) -> Result<Running, Error> {
     let ready = process.health.check("store");
     serve_metrics(&options, process).await?;
     let data_dir = options.data_dir.clone().unwrap_or_else(|| PathBuf::from(format!("{}.raftstore", options.name)));
@@ -94,6 +104,9 @@ async fn start_with(options: Options, record: Option<PathBuf>, process: &Process
         kept_entries: options.snapshot_catchup_entries,
     };
     let consensus = Consensus::start(settings, log, machine, dialer).await?;
+    if is_witness {
+        consensus.act_as_witness();
+    }
     consensus.watch_for_leader_exit();
     register_metrics(process, &consensus);
     let leases = Leases::new(consensus.clone());
@@ -124,8 +137,11 @@ async fn start_with(options: Options, record: Option<PathBuf>, process: &Process
     let limits = Limits { max_txn_ops: options.max_txn_ops, max_request_bytes: options.max_request_bytes as usize };
     let requests = Arc::new(Requests::new(consensus.clone(), leases, limits));
     let client_addresses = open_client_listeners(&options, &requests, descriptors, &process.shutdown).await?;
-    let attributes =
-        wire::MemberAttributes { id: consensus.id(), name: options.name.clone(), client_urls: client_urls(&options) };
+    let attributes = wire::MemberAttributes {
+        id: consensus.id(),
+        name: options.name.clone(),
+        client_urls: consensus.advertised(client_urls(&options)),
+    };
     let (own, shutdown) = (consensus.clone(), process.shutdown.clone());
     tokio::spawn(async move { supervised!("introduction", introduce(&own, &attributes, &shutdown)).await });
     ready.set_ok();

@@ -29,6 +29,7 @@ pub enum Action {
 pub async fn act(layout: &Layout, action: &Action) -> Result<()> {
     machine::need_root()?;
     let cluster = Cluster::demand(layout)?;
+    cluster.refuse_witness("it runs no pods; type the command on a node")?;
     for node in cluster.node_names() {
         let socket = layout.containerd_socket(&node);
         if !matches!(action, Action::Reset) && UnixStream::connect(&socket).is_err() {

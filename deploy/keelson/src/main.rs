@@ -29,7 +29,7 @@ use keelson_cli::command::{self, Nested, With};
 use keelson_cli::explain::{network, plan, why};
 use keelson_cli::{Error, Format, Result, help, history, output, trace, ui, volumes};
 use keelson_process::version;
-use keelson_supervisor::cluster::Layout;
+use keelson_supervisor::cluster::{Cluster, Layout};
 use keelson_supervisor::{daemon, duplicate, machine};
 
 use certs::kubeconfig;
@@ -60,11 +60,11 @@ enum Action {
     Down(With<Root, down::Options>),
     /// Print a kubeconfig for another machine or user
     Kubeconfig(With<Root, kubeconfig::Options>),
-    /// Create, list and revoke the tokens with which machines join as workers or servers
+    /// Create, list and revoke the tokens with which machines join as workers, servers or witnesses
     Token(With<Root, Nested<token::TokenAction>>),
-    /// Join this machine to an existing cluster as a worker or a server; one that has been in it keeps its volumes
+    /// Join this machine to an existing cluster as a worker, a server or a witness; one that has been in it keeps its volumes
     Join(With<Root, join::Options>),
-    /// Drain a node, or remove it from the cluster
+    /// Drain a node, or remove a node or a witness from the cluster
     Node(With<Root, Nested<node::Action>>),
     /// Show processes, store members, API servers and nodes. Exits with an error if something is wrong
     Status {
@@ -190,7 +190,7 @@ async fn act(action: Action) -> Result<()> {
         Action::Token(it) => token::act(&layout(it.cluster)?, it.options.action).await,
         Action::Join(With { cluster: location, options }) => {
             let layout = layout(location)?;
-            doctor::preflight(&layout)?;
+            doctor::preflight(&layout, options.witness)?;
             join::join(&layout, options).await
         }
         Action::Status { location, output } => status::status(&layout(location)?, output).await,
@@ -221,6 +221,11 @@ async fn act(action: Action) -> Result<()> {
         Action::Backup(it) => backup::backup(&layout(it.cluster)?, it.options).await,
         Action::Restore(With { cluster: location, options }) => {
             let layout = layout(location)?;
+            if let Ok(Some(cluster)) = Cluster::load(&layout) {
+                cluster.refuse_witness(
+                    "restore on a server; or to make this machine one, first type: keelson down --purge",
+                )?;
+            }
             backup::restore(&layout, &options, Box::pin(up::up(&layout, up::Options::of_binaries(None)))).await
         }
         Action::Images(it) => images::act(&layout(it.cluster)?, &it.options.action).await,

@@ -15,7 +15,9 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// As the operator, or on a worker as its node, which may see all nodes.
 pub fn client(layout: &Layout) -> Result<Client> {
-    let worker = Cluster::load(layout)?.filter(|cluster| !cluster.is_server()).and_then(|cluster| cluster.joined);
+    let cluster = Cluster::load(layout)?;
+    cluster.iter().try_for_each(|cluster| cluster.refuse_witness("it has no access to the API; ask a server"))?;
+    let worker = cluster.filter(|cluster| !cluster.is_server()).and_then(|cluster| cluster.joined);
     client_as(layout, worker.as_ref().map_or("operator", |joined| &joined.node))
 }
 
@@ -42,6 +44,9 @@ pub fn https(tls: rustls::ClientConfig) -> reqwest::ClientBuilder {
 
 /// What each API server says the nodes are. All are asked at once.
 pub async fn nodes_by_server(layout: &Layout, cluster: &Cluster) -> Vec<(String, Result<Vec<Node>>)> {
+    if cluster.is_witness {
+        return Vec::new();
+    }
     let ask = async |address: &String| {
         let failed = |error: &dyn std::fmt::Display| Error::tried("use the node's kubeconfig", error);
         let mut own = Kubeconfig::read(layout.kubeconfig(&cluster.node_names()[0])).map_err(|error| failed(&error))?;

@@ -40,6 +40,7 @@ struct Inner {
     /// Consecutive revisions, up to `revision`.
     ring: VecDeque<(Arc<Change>, usize)>,
     bytes: usize,
+    max_bytes: usize,
     revision: i64,
     /// In an order: who is woken first is no matter of chance.
     streams: BTreeMap<u64, Arc<Bell>>,
@@ -101,6 +102,7 @@ impl Default for Hub {
         let inner = Inner {
             ring: VecDeque::new(),
             bytes: 0,
+            max_bytes: RING_BYTES,
             revision: 0,
             streams: BTreeMap::new(),
             interest: Interest::new(),
@@ -120,6 +122,11 @@ impl Default for Hub {
 }
 
 impl Hub {
+    /// Replaces the bound of the ring's size, from the next change on.
+    pub fn limit_ring(&self, bytes: usize) {
+        self.inner.lock().max_bytes = bytes;
+    }
+
     /// Takes in the changes that have become visible. Called under the writer's permit; then [`Self::ring`] is due.
     pub fn publish(&self, revision: i64, changes: Vec<Arc<Change>>) {
         let mut inner = self.inner.lock();
@@ -145,7 +152,7 @@ impl Hub {
             inner.bytes += weight;
             inner.ring.push_back((change, weight));
         }
-        while inner.bytes > RING_BYTES || inner.ring.len() > RING_CHANGES {
+        while inner.bytes > inner.max_bytes || inner.ring.len() > RING_CHANGES {
             match inner.ring.pop_front() {
                 Some((_, weight)) => inner.bytes -= weight,
                 None => break,

@@ -132,7 +132,7 @@ impl Following {
 /// Fetches a peer's current vote. Returns `None` if the call fails or the peer has not voted.
 async fn vote_of(dialer: Dialer, target: u64, peer: Peer, timeout: Duration) -> Option<wire::Vote> {
     let mut request = tonic::Request::new(wire::VoteOfRequest { cluster_id: dialer.cluster_id(), target });
-    request.set_timeout(timeout);
+    request.set_timeout(timeout + dialer.allowance());
     let began = tokio::time::Instant::now();
     let response = dialer.client(&peer).ok()?.vote_of(request).await.ok()?;
     crate::metrics::PEER_ROUND_TRIP.time(&[&crate::metrics::member(target)], began.elapsed());

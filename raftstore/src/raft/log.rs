@@ -49,6 +49,8 @@ struct Tail {
     /// The newest entries, without gaps up to `last`.
     entries: VecDeque<Entry>,
     bytes: usize,
+    /// Replaces [`MAX_TAIL_BYTES`].
+    max_bytes: Option<usize>,
     last: Option<LogId>,
     purged: Option<LogId>,
     vote: Option<Vote>,
@@ -112,6 +114,11 @@ impl Log {
         let committed = head.committed.map(codec::log_id);
         let tail = Tail { last, purged, vote, committed, ..Tail::default() };
         Ok(Self { journal: reader, tail: Arc::new(Mutex::new(tail)), writer: Arc::new(writer), progress })
+    }
+
+    /// Sets how many bytes of the newest entries are cached, from the next append on.
+    pub fn limit_tail(&self, bytes: usize) {
+        self.tail.lock().max_bytes = Some(bytes);
     }
 
     pub fn progress(&self) -> &Arc<Progress> {
@@ -379,7 +386,8 @@ impl Tail {
     /// Evicts the oldest entries until the tail fits its limit. Entries after index `written` stay, because they are
     /// not on disk yet.
     fn shrink(&mut self, written: u64) {
-        while self.bytes > MAX_TAIL_BYTES && self.entries.front().is_some_and(|entry| entry.log_id.index <= written) {
+        let max_bytes = self.max_bytes.unwrap_or(MAX_TAIL_BYTES);
+        while self.bytes > max_bytes && self.entries.front().is_some_and(|entry| entry.log_id.index <= written) {
             self.pop_oldest();
         }
     }

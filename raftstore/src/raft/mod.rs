@@ -8,6 +8,7 @@ mod consensus;
 mod erasure;
 mod following;
 mod gate;
+mod heartbeats;
 pub(crate) mod leases;
 mod log;
 mod log_writer;

@@ -2,6 +2,7 @@
 
 use std::collections::{HashMap, HashSet};
 use std::future::Future;
+use std::os::fd::AsRawFd as _;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -32,6 +33,7 @@ use tower::ServiceExt as _;
 use tower::util::BoxCloneSyncService;
 
 use super::codec::{self, log_id_to_wire, vote_to_wire};
+use super::heartbeats::{self, Heartbeat, Heartbeats};
 use super::machine::MachineSnapshot;
 use super::snapshot::{self, SnapshotData};
 use super::snapshot_sender;
@@ -44,6 +46,8 @@ pub const MAX_PEER_MESSAGE: usize = 64 << 20;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The interval and the timeout of HTTP/2 pings to a peer.
 const KEEP_ALIVE: Duration = Duration::from_secs(2);
+/// The most that the kernel queues for a peer beyond what is in flight.
+const MAX_UNSENT_BYTES: libc::c_int = 32 << 10;
 
 /// The TLS client configuration for peers with an `https://` URL.
 pub type PeerTls = Arc<rustls::ClientConfig>;
@@ -66,6 +70,8 @@ pub struct Dialer {
     peers: Arc<Mutex<HashMap<u64, Peer>>>,
     /// Counts the snapshot transfers that were started, which gives each its number.
     transfers: Arc<AtomicU64>,
+    /// See [`Self::allowance`].
+    allowance: Arc<Mutex<Duration>>,
 }
 
 impl Dialer {
@@ -82,11 +88,21 @@ impl Dialer {
             unreachable: Arc::default(),
             peers: Arc::default(),
             transfers: Arc::default(),
+            allowance: Arc::default(),
         }
     }
 
     pub fn cluster_id(&self) -> u64 {
         self.cluster_id
+    }
+
+    /// Returns how much longer than usual a member's response may take. It is zero in a cluster without a witness.
+    pub(super) fn allowance(&self) -> Duration {
+        *self.allowance.lock()
+    }
+
+    pub(super) fn set_allowance(&self, allowance: Duration) {
+        *self.allowance.lock() = allowance;
     }
 
     pub(super) fn set_peers(&self, peers: HashMap<u64, Peer>) {
@@ -160,11 +176,28 @@ impl Network {
                 let name = ServerName::try_from(host.clone()).map_err(std::io::Error::other)?;
                 let stream = TcpStream::connect((host, uri.port_u16().unwrap_or(2380))).await?;
                 stream.set_nodelay(true)?;
+                limit_unsent_bytes(&stream);
                 Ok::<_, std::io::Error>(TokioIo::new(connector.connect(name, stream).await?))
             }
         });
         Ok(endpoint.connect_with_connector_lazy(connect))
     }
+}
+
+/// Keeps a backlog of entries in HTTP/2's queue, where heartbeats and pings can overtake it. In the socket's buffer it would delay them
+/// by seconds on a slow link. The connection also works on a kernel that rejects the option.
+fn limit_unsent_bytes(stream: &TcpStream) {
+    let (limit, length) = (MAX_UNSENT_BYTES, size_of::<libc::c_int>() as libc::socklen_t);
+    // SAFETY: the descriptor is open, and the kernel reads `length` bytes from an integer of that size.
+    unsafe {
+        libc::setsockopt(
+            stream.as_raw_fd(),
+            libc::IPPROTO_TCP,
+            libc::TCP_NOTSENT_LOWAT,
+            (&raw const limit).cast(),
+            length,
+        )
+    };
 }
 
 impl Connect for Network {
@@ -177,7 +210,7 @@ impl RaftNetworkFactory<TypeConfig> for Dialer {
     type Network = PeerNetwork;
 
     async fn new_client(&mut self, target: u64, node: &Peer) -> PeerNetwork {
-        PeerNetwork { dialer: self.clone(), target, peer: node.clone() }
+        PeerNetwork { dialer: self.clone(), target, peer: node.clone(), heartbeats: Mutex::default() }
     }
 }
 
@@ -186,6 +219,8 @@ pub struct PeerNetwork {
     dialer: Dialer,
     target: u64,
     peer: Peer,
+    /// The mutex is never locked. It makes this type `Sync`, as openraft demands.
+    heartbeats: Mutex<Heartbeats>,
 }
 
 fn to_rpc_error(status: Status) -> RPCError<TypeConfig> {
@@ -200,6 +235,10 @@ fn to_rpc_error(status: Status) -> RPCError<TypeConfig> {
 /// Reports a response that cannot be decoded as a network error.
 fn malformed(error: codec::Error) -> RPCError<TypeConfig> {
     RPCError::Network(NetworkError::from_string(error))
+}
+
+fn no_response() -> RPCError<TypeConfig> {
+    RPCError::Network(NetworkError::from_string("the peer ended the stream without a response"))
 }
 
 impl PeerNetwork {
@@ -224,6 +263,44 @@ impl PeerNetwork {
             None if unreachable.remove(&self.target) => tracing::info!(name, %member, "a member is reachable again"),
             _ => {}
         }
+    }
+
+    /// Sends a heartbeat that outlives its caller: see [`heartbeats`].
+    async fn heartbeat(
+        &mut self,
+        request: AppendEntriesRequest<TypeConfig>,
+        interval: Duration,
+    ) -> heartbeats::Response {
+        let heartbeat =
+            Heartbeat { vote: request.vote, previous: request.prev_log_id, sent: tokio::time::Instant::now() };
+        let network = self.dialer.new_client(self.target, &self.peer).await;
+        let call = async move {
+            let mut responses = network.append(futures::stream::iter([request])).await?;
+            let response = responses.next().await.ok_or_else(no_response)?;
+            // A stream that is dropped before its end is reset.
+            responses.next().await;
+            response
+        };
+        self.heartbeats.get_mut().send(heartbeat, interval, call).await
+    }
+
+    /// Opens a replication stream.
+    async fn append(
+        &self,
+        requests: impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + 'static,
+    ) -> Result<AppendResults<'static>, RPCError<TypeConfig>> {
+        let (cluster_id, target) = (self.dialer.cluster_id, self.target);
+        let requests = requests.map(move |request| append_request(cluster_id, target, &with_own_commit(request)));
+        let sent = PEER_SENT.with(&[&metrics::member(target)]);
+        let requests = requests.inspect(move |request| {
+            sent.inc_by(request.encoded_len() as u64);
+        });
+        // tonic needs a 'static stream, which the input is. It need not be Sync.
+        let responses = self.client()?.append(requests).await;
+        self.record_reachability(responses.as_ref().err());
+        let responses = responses.map_err(to_rpc_error)?.into_inner();
+        let results = responses.map(|response| append_result(response.map_err(to_rpc_error)?).map_err(malformed));
+        Ok(Box::pin(results))
     }
 
     fn vote_request(&self, rpc: &VoteRequest<TypeConfig>) -> wire::VoteRequest {
@@ -277,39 +354,31 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         let mut responses = self.stream_append(futures::stream::iter([rpc]), option).await?;
         match responses.next().await {
             Some(result) => Ok(result?.into()),
-            None => Err(RPCError::Network(NetworkError::from_string("the peer ended the stream without a response"))),
+            None => Err(no_response()),
         }
     }
 
     fn stream_append<'s, S>(
         &'s mut self,
         mut input: S,
-        _option: RPCOption,
+        option: RPCOption,
     ) -> BoxFuture<'s, Result<AppendResults<'s>, RPCError<TypeConfig>>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
         Box::pin(async move {
-            let (cluster_id, target) = (self.dialer.cluster_id, self.target);
             // openraft's back-off for an unreachable member runs inside this stream, so dialling before its first item
             // would spin.
             let Some(first) = input.next().await else {
                 let nothing: AppendResults<'s> = Box::pin(futures::stream::empty());
                 return Ok(nothing);
             };
-            let requests = futures::stream::iter([first]).chain(input);
-            let requests = requests.map(move |request| append_request(cluster_id, target, &with_own_commit(request)));
-            let sent = PEER_SENT.with(&[&metrics::member(target)]);
-            let requests = requests.inspect(move |request| {
-                sent.inc_by(request.encoded_len() as u64);
-            });
-            // tonic needs a 'static stream, which the input is. It need not be Sync.
-            let responses = self.client()?.append(requests).await;
-            self.record_reachability(responses.as_ref().err());
-            let responses = responses.map_err(to_rpc_error)?.into_inner();
-            let results = responses.map(|response| append_result(response.map_err(to_rpc_error)?).map_err(malformed));
-            let results: AppendResults<'s> = Box::pin(results);
-            Ok(results)
+            // Replication never knows the length of its stream, so a single empty request is a heartbeat.
+            if first.entries.is_empty() && input.size_hint().1 == Some(0) {
+                let response = self.heartbeat(first, option.hard_ttl()).await?;
+                return Ok(futures::stream::iter([Ok(response)]).boxed());
+            }
+            self.append(futures::stream::iter([first]).chain(input)).await
         })
     }
 
@@ -319,7 +388,7 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let mut request = tonic::Request::new(self.vote_request(&rpc));
-        request.set_timeout(option.soft_ttl());
+        request.set_timeout(option.soft_ttl() + self.dialer.allowance());
         vote_response(self.client()?.vote(request).await.map_err(to_rpc_error)?.into_inner()).map_err(malformed)
     }
 
@@ -329,7 +398,7 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let mut request = tonic::Request::new(self.vote_request(&rpc));
-        request.set_timeout(option.soft_ttl());
+        request.set_timeout(option.soft_ttl() + self.dialer.allowance());
         vote_response(self.client()?.pre_vote(request).await.map_err(to_rpc_error)?.into_inner()).map_err(malformed)
     }
 

@@ -17,3 +17,4 @@ mod space;
 mod stalls;
 mod tls;
 mod watching;
+mod witness;

@@ -107,7 +107,7 @@ fn visit_groups(group: &Path, action: fn(&Path)) {
     action(group);
 }
 
-fn ip(words: &str) -> Result<()> {
+pub(super) fn ip(words: &str) -> Result<()> {
     let output = run("ip", &words.split_whitespace().collect::<Vec<_>>(), None)?;
     if output.succeeded() { Ok(()) } else { Err(format!("ip {words}: {}", output.stderr).into()) }
 }
@@ -233,6 +233,14 @@ impl Machine {
 
     pub fn join(&self, through: &Machine, role: &str) -> Result<String> {
         self.start(&through.invitation(role)?)
+    }
+
+    /// Joins as a witness, and returns when it votes. After a power cut, start
+    /// it with `keelson("up", &[])`: [`Self::up`] gives flags to components that a witness lacks.
+    #[doc(hidden)]
+    pub fn join_as_witness(&self, through: &Machine) -> Result<String> {
+        let (keelson, words) = (super::program("keelson")?, through.invitation("witness")?);
+        self.shell(&format!("'{}' {words} --root={}", keelson.display(), self.cluster.root().display()))
     }
 
     /// Sends a signal to the supervised processes whose names begin so.

@@ -22,6 +22,7 @@ mod pebble;
 mod registry;
 mod root;
 mod runner;
+mod slow_link;
 mod wait;
 mod websocket;
 
@@ -48,6 +49,7 @@ pub(crate) use pebble::Pebble;
 pub use registry::{PASSWORD as REGISTRY_PASSWORD, Registry, USER as REGISTRY_USER};
 pub use runner::{Scenario, run_all};
 pub(crate) use runner::{is_named, side_by_side};
+pub(crate) use slow_link::SlowLink;
 pub(crate) use wait::is_timeout;
 pub use wait::{eventually, eventually_within};
 pub use websocket::{Message, websocket};

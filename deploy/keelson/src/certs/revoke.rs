@@ -13,6 +13,7 @@ use keelson_supervisor::certs::{renewal, revoked};
 use keelson_supervisor::cluster::{Cluster, Layout};
 use keelson_supervisor::files;
 use keelson_supervisor::pki::{self, Certificate};
+use keelson_supervisor::store::{Access, is_witness};
 use serde_json::Value;
 
 use crate::host::person;
@@ -52,6 +53,14 @@ struct Target {
 
 pub async fn act(layout: &Layout, cluster: &Cluster, options: Options) -> Result<()> {
     cluster.require_server("type the command on a server")?;
+    if let Some(name) = options.node.as_ref().filter(|_| !options.undo)
+        && Access::own(layout)?.member(name).await.is_ok_and(|member| is_witness(&member))
+    {
+        return Err(Error::new(format!(
+            "{name} is a witness, and the store does not read the list of revoked certificates"
+        ))
+        .hint("remove it with `keelson node remove`, and then change the CA: keelson certs ca add"));
+    }
     let target = match (options.user, options.node, options.file) {
         (Some(user), ..) => Target { name: user, key_sha256: None },
         (_, Some(node), _) => Target { name: format!("{NODE}{node}"), key_sha256: None },

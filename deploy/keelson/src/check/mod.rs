@@ -43,6 +43,7 @@ pub struct Options {
 pub async fn check(layout: &Layout, options: &Options) -> Result<()> {
     machine::need_root()?;
     let cluster = Cluster::demand(layout)?;
+    cluster.refuse_witness("the benchmark is for servers and workers; here, see `keelson doctor`")?;
     let processes = Processes::read(layout, &cluster)?;
     let mut report = Report::default();
     if cluster.is_server() {

@@ -12,7 +12,7 @@ use super::spelling;
 use crate::host::arguments::text;
 
 /// Keys that are flags of `up` or `join`.
-pub const FLAGS: [&str; 20] = [
+pub const FLAGS: [&str; 21] = [
     "advertise-address",
     "allow-overlap",
     "binaries",
@@ -33,6 +33,7 @@ pub const FLAGS: [&str; 20] = [
     "service-node-port-range",
     "tls-san",
     "virtual-ip",
+    "witness",
 ];
 /// Each is a mapping of that component's flags.
 pub const COMPONENTS: [&str; 7] =

@@ -175,7 +175,7 @@ fn takes(help: &str, flag: &str) -> Takes {
     }
 }
 
-/// Sections of components that a worker does not run are left out: one file may serve many machines.
+/// Sections of components that the machine does not run are left out: one file may serve many machines.
 fn configured_flags(config: &Config, cluster: &Cluster) -> Flags {
     let mut flags = Flags::new();
     let agent = flags.entry("nodeagent".to_owned()).or_default();
@@ -187,7 +187,7 @@ fn configured_flags(config: &Config, cluster: &Cluster) -> Flags {
             config.of(key).map(Entry::text).filter(|list| !list.is_empty()).map(|list| format!("--{flag}={list}")),
         );
     }
-    let runs_here = |component: &&str| cluster.is_server() || component.starts_with("node") || *component == "gateway";
+    let runs_here = |component: &&str| cluster.has_store() || component.starts_with("node") || *component == "gateway";
     for component in COMPONENTS.into_iter().filter(runs_here) {
         for entry in config.of(component) {
             let flag = format!("--{}", entry.name.trim_start_matches('-'));
@@ -204,7 +204,7 @@ fn configured_flags(config: &Config, cluster: &Cluster) -> Flags {
             flags.entry(component.to_owned()).or_default().push(flag);
         }
     }
-    flags.retain(|_, own| !own.is_empty());
+    flags.retain(|component, own| !own.is_empty() && (!cluster.is_witness || component == "raftstore"));
     flags
 }
 

@@ -37,11 +37,18 @@ pub fn show(layout: &Layout) -> Result<()> {
             pending.iter().position(|(own_key, own, _)| own_key == key && is_it(own)).filter(|_| *fallback != "--flag");
         lines.push(line(key, value, &found.map_or((*fallback).to_owned(), |index| pending.remove(index).2.origin())));
     }
+    let is_witness = cluster.as_ref().is_some_and(|cluster| cluster.is_witness);
     for (key, value, entry) in pending {
         let state = match rows.iter().find(|(own, ..)| *own == key) {
             Some((.., "--flag")) => "overridden by --flag",
-            _ if ["server", "token", "allow-overlap"].contains(&key.as_str()) => "used when the machine is set up",
+            _ if ["server", "token", "witness", "allow-overlap"].contains(&key.as_str()) => {
+                "used when the machine is set up"
+            }
+            _ if is_witness && entry.key != "raftstore" && COMPONENTS.contains(&entry.key.as_str()) => {
+                "not used on a witness"
+            }
             _ if key.contains('.')
+                && !is_witness
                 && cluster.as_ref().is_some_and(|it| !it.is_server())
                 && !key.starts_with("node")
                 && COMPONENTS.contains(&entry.key.as_str()) =>
@@ -96,7 +103,7 @@ fn in_force(cluster: &Cluster) -> Vec<Row> {
     const STORED: &str = "default, or a flag of up or join";
     const EARLIER: &str = "the configuration at the last up";
     let own = [
-        ("node-name", Some(cluster.node_names()[0].clone())),
+        ("node-name", Some(cluster.machine_name())),
         ("nodes", Some(cluster.nodes.to_string())),
         ("members", Some(cluster.members.to_string())),
         ("network", Some(if cluster.network == Network::Host { "host" } else { "namespaces" }.to_owned())),

@@ -26,9 +26,15 @@ const EARLIEST: i64 = 1_735_689_600;
 pub fn doctor(layout: &Layout, binaries: &Path) -> Result<()> {
     machine::need_root()?;
     let cluster = Cluster::load(layout)?;
-    let found = machine::check(cluster.as_ref().map_or(binaries, |cluster| &cluster.binaries));
+    let is_witness = cluster.as_ref().is_some_and(|cluster| cluster.is_witness);
+    let check = if is_witness { machine::check_witness } else { machine::check };
+    let found = check(cluster.as_ref().map_or(binaries, |cluster| &cluster.binaries));
     let mut all =
         vec![("binaries", found.map_or_else(|error| Outcome::of(Status::Fail, &error), |_| pass("all are installed")))];
+    if is_witness {
+        all.extend(checks_of_witness(layout, cluster.as_ref()));
+        return show(&all);
+    }
     all.extend(checks(layout, cluster.as_ref()));
     let nodes = cluster.as_ref().map(Cluster::node_names).unwrap_or_default();
     all.push(("sized volumes", sized::check(layout, &nodes)));
@@ -39,6 +45,10 @@ pub fn doctor(layout: &Layout, binaries: &Path) -> Result<()> {
         all.extend(firewall(cluster).into_iter().map(|outcome| ("firewall", outcome)));
         all.extend(pods::check(layout, cluster));
     }
+    show(&all)
+}
+
+fn show(all: &[(&str, Outcome)]) -> Result<()> {
     output::lines(all.iter().map(|(name, outcome)| format!("{:<4} {name}: {outcome}", outcome.status.label())))?;
     match all.iter().filter(|(_, outcome)| outcome.status == Status::Fail).count() {
         0 => Ok(()),
@@ -47,9 +57,10 @@ pub fn doctor(layout: &Layout, binaries: &Path) -> Result<()> {
 }
 
 /// A failure keeps a new cluster from being created. One that exists is started in any case: nobody may be at the terminal.
-pub fn preflight(layout: &Layout) -> Result<()> {
+pub fn preflight(layout: &Layout, is_witness: bool) -> Result<()> {
     machine::need_root()?;
     let cluster = Cluster::load(layout)?;
+    let checks = if is_witness { checks_of_witness } else { checks };
     for (name, outcome) in checks(layout, cluster.as_ref()) {
         match outcome.status {
             Status::Fail if cluster.is_none() => {
@@ -60,6 +71,12 @@ pub fn preflight(layout: &Layout) -> Result<()> {
         }
     }
     Ok(())
+}
+
+fn checks_of_witness(layout: &Layout, cluster: Option<&Cluster>) -> Vec<(&'static str, Outcome)> {
+    let mut all = vec![("ports", ports(layout, cluster)), ("clock", clock(jiff::Timestamp::now()))];
+    all.extend(disks::check(layout, &[], false).into_iter().map(|outcome| ("disk", outcome)));
+    all
 }
 
 fn checks(layout: &Layout, cluster: Option<&Cluster>) -> Vec<(&'static str, Outcome)> {
@@ -160,7 +177,9 @@ fn ports(layout: &Layout, cluster: Option<&Cluster>) -> Outcome {
     if cluster.is_server() {
         needed.extend(ports.of_server());
     }
-    if cluster.network == Network::Host {
+    if cluster.is_witness {
+        needed.extend([ports.store_client, ports.store_peer, ports.store_health]);
+    } else if cluster.network == Network::Host {
         needed.extend(ports.of_node());
     }
     match needed.into_iter().find(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_err()) {

@@ -173,7 +173,7 @@ fn copies(layout: &Layout, cluster: &Cluster) -> Result<Vec<Damage>> {
 }
 
 fn identities(layout: &Layout, cluster: &Cluster) -> Result<Vec<Damage>> {
-    let names = if cluster.is_server() { pki::file_names(cluster) } else { cluster.node_names() };
+    let names = if cluster.is_server() { pki::file_names(cluster) } else { vec![cluster.identity_name()] };
     let exists = |name: &str, extension| layout.pki_file(name, extension).exists();
     if !exists("ca", "crt") && !exists("ca", "key") && !names.iter().any(|name| exists(name, "crt")) {
         return Ok(Vec::new());

@@ -50,6 +50,9 @@ fn directories(layout: &Layout, cluster: &Cluster) -> Vec<(PathBuf, u32)> {
     if cluster.is_server() {
         all.extend([(layout.state().join("store"), PRIVATE), (layout.manifests(), PRIVATE)]);
     }
+    if cluster.is_witness {
+        all.push((layout.state().join("store"), PRIVATE));
+    }
     for node in cluster.node_names() {
         let (state, runtime) = (layout.node_state(&node), layout.node_runtime(&node));
         all.extend([(state.clone(), SEARCHABLE), (runtime.clone(), SEARCHABLE)]);

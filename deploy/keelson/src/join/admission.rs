@@ -4,13 +4,14 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use keelson_cli::{Error, Result, retry};
+use keelson_cli::{Error, Result, output, retry};
 use keelson_supervisor::cluster::{OfFamily, PerFamily, Server};
 use keelson_supervisor::join::line::{Request, Returning, Token};
 use keelson_supervisor::join::pinned::{self, fingerprint};
 use keelson_supervisor::join::protocol::{PROTOCOL, Reply, STATED_VERSION, TIMEOUT, Welcome, receive, send};
 use keelson_supervisor::join::reach;
 use keelson_supervisor::join::shared::KNOWS_KEYRING;
+use keelson_supervisor::join::token::Role;
 use keelson_supervisor::machine;
 use keelson_supervisor::pki::SigningRequest;
 use rustls::CertificateError;
@@ -53,12 +54,13 @@ pub async fn ask(
     from: Option<PerFamily<IpAddr>>,
     slot: u8,
     returning: Option<Returning>,
+    is_witness: bool,
 ) -> Result<Asked, Failure> {
     let mut stream = retry(REOPENING, REOPENING / 4, async || secure(server, token, from).await).await?;
     let address =
         stream.get_ref().0.local_addr().map_err(|error| Error::tried("read this machine's address", error))?.ip();
     let mut listeners = Vec::new();
-    for port in reach::ports(Server { address, slot }, true) {
+    for port in reach::ports(Server { address, slot }, Role::Server) {
         // One that is taken has a listener already.
         listeners.extend(TcpListener::bind((address, port)).await);
     }
@@ -77,6 +79,7 @@ pub async fn ask(
         knows_ipv6: true,
         knows_incarnations: true,
         returning,
+        is_witness,
     };
     let spoken = async {
         send(&mut stream, &message).await?;
@@ -91,6 +94,12 @@ pub async fn ask(
             if fingerprint(&authority) != token.authority {
                 return Err(Error::new(format!("{server} sent the certificate of another cluster")).into());
             }
+            // A server of an earlier release ignores what the machine wants to be.
+            if is_witness != welcome.witness.is_some() {
+                return Err(Error::new("the token is not a witness's")
+                    .hint("upgrade the servers, and make one with `keelson token create --role witness`")
+                    .into());
+            }
             reach_server(&welcome).await?;
             Ok(Asked { key: request.key, address, welcome: *welcome })
         }
@@ -102,6 +111,14 @@ async fn reach_server(welcome: &Welcome) -> Result<()> {
     let mut ports = vec![server.ports().api, server.ports().api_grpc];
     if welcome.server.is_some() {
         ports.extend([server.ports().store_client, server.ports().store_peer]);
+    } else if welcome.witness.is_some() {
+        ports = vec![server.ports().certificates, server.ports().store_peer];
+    } else if welcome.servers.len() > 1
+        && let Some(closed) = reach::closed(server, vec![server.ports().store_peer]).await
+    {
+        output::warn(format_args!(
+            "Warning: fast failover needs the server {closed}, which this machine cannot reach."
+        ));
     }
     match reach::closed(server, ports).await {
         Some(closed) => Err(Error::new(format!("this machine cannot reach the server {closed}"))

@@ -1,4 +1,4 @@
-//! `keelson join`: this machine becomes a worker or a server of a cluster that is elsewhere.
+//! `keelson join`: this machine becomes a worker, a server or a witness of a cluster that is elsewhere.
 
 mod admission;
 mod encryption;
@@ -33,6 +33,9 @@ pub struct Options {
     /// What `keelson token create` printed
     #[arg(long)]
     token: Token,
+    /// Join as a witness, which only votes in the store and needs no containerd. The token must be a witness's
+    #[arg(long)]
+    pub witness: bool,
 
     /// The node's name [default: the machine's host name]
     #[arg(long, value_parser = cluster::any_node_name)]
@@ -53,12 +56,21 @@ pub async fn join(layout: &Layout, options: Options) -> Result<()> {
     let binaries = machine::binaries(options.binaries.as_deref())?;
     // Only the cluster knows whether the token makes a worker or a server.
     let mut progress = Progress::unnumbered();
-    let facts = progress.step("Checking the machine", async { machine::check(&binaries) }).await?;
+    let check = if options.witness { machine::check_witness } else { machine::check };
+    let facts = progress.step("Checking the machine", async { check(&binaries) }).await?;
     duplicate::check(layout, false).await?;
     let _alone = files::lock(&layout.configuration())?;
     let former = Cluster::load(layout)?
         .map(|before| Former::read(layout, before, &options.server, &options.token))
         .transpose()?;
+    former.iter().try_for_each(|former| former.refuse_other_role(options.witness))?;
+    if options.witness && layout.pki_file("ca", "key").exists() {
+        return Err(Error::new(format!(
+            "{} has a server's keys, which a witness must not keep",
+            layout.pki().display()
+        ))
+        .hint("remove them first: keelson down --purge"));
+    }
     let before = former.as_ref().map(|former| &former.cluster);
     let name = match (&former, &options.name) {
         (Some(former), given) => former.name(given.as_ref())?,
@@ -72,16 +84,19 @@ pub async fn join(layout: &Layout, options: Options) -> Result<()> {
     let asked = progress
         .step("Asking the cluster", ask_for_admission(layout, &options, &name, &cluster, former.as_ref()))
         .await?;
-    let is_new_member = matches!(&asked, Some((asked, Return::Anew)) if asked.welcome.server.is_some());
+    let is_new_member =
+        matches!(&asked, Some((asked, Return::Anew)) if asked.welcome.server.is_some() || options.witness);
     if let Some((asked, how)) = asked {
-        options.addresses.refuse_ranges(&asked.welcome.ranges, before.map(|before| before.ranges))?;
+        if !options.witness {
+            options.addresses.refuse_ranges(&asked.welcome.ranges, before.map(|before| before.ranges))?;
+        }
         Mark::Joining.set(layout)?;
         // It would go on writing the files of the cluster as it was.
         supervisor::end(layout).await;
-        if let Some(before) = before.filter(|before| is_new_member && before.is_server()) {
+        if let Some(before) = before.filter(|before| is_new_member && before.has_store()) {
             daemon::stop(layout, before, &facts).await?;
         }
-        take_identity(layout, &name, &asked)?;
+        take_identity(layout, if options.witness { "raftstore" } else { &name }, &asked)?;
         if how == Return::Anew {
             take_settings(&mut cluster, name, asked);
             before.inspect(|before| cluster.rename_flags(before));
@@ -93,7 +108,9 @@ pub async fn join(layout: &Layout, options: Options) -> Result<()> {
         files::directory(&directory, 0o755)?;
     }
     if is_new_member {
-        progress.step("Comparing the encryption of Secrets", encryption::check(layout, &cluster, &facts)).await?;
+        if cluster.is_server() {
+            progress.step("Comparing the encryption of Secrets", encryption::check(layout, &cluster, &facts)).await?;
+        }
         if let Some(aside) = store::set_aside(layout)? {
             say!("The store that this machine had is set aside in {}. Its volumes and images stay.", aside.display());
         }
@@ -106,6 +123,8 @@ pub async fn join(layout: &Layout, options: Options) -> Result<()> {
     drop(reserved);
     if cluster.is_server() {
         become_server(layout, &cluster, &facts, &mut Progress::new(up::SERVER_STEPS)).await?;
+    } else if cluster.is_witness {
+        up::witness::start(layout, &cluster, &mut Progress::new(up::witness::STEPS)).await?;
     } else {
         up::work(layout, &cluster, &mut Progress::new(up::WORKER_STEPS)).await?;
     }
@@ -122,7 +141,7 @@ async fn ask_for_admission(
 ) -> Result<Option<(Asked, Return)>> {
     let from = options.addresses.given()?.or(cluster.address.filter(|_| cluster.address_is_given).map(PerFamily::one));
     let told = former.map(|former| former.told.clone());
-    match (ask(&options.server, &options.token, name, from, cluster.slot, told).await, former) {
+    match (ask(&options.server, &options.token, name, from, cluster.slot, told, options.witness).await, former) {
         (Ok(asked), None) => Ok(Some((asked, Return::Anew))),
         (Ok(asked), Some(former)) => {
             let how = former.decide(layout, &asked.welcome)?;
@@ -137,13 +156,13 @@ async fn ask_for_admission(
 }
 
 /// Keeps the certificates, keys and servers that the cluster has sent, in place of any that the machine had.
-fn take_identity(layout: &Layout, node: &str, Asked { key, welcome, .. }: &Asked) -> Result<()> {
+fn take_identity(layout: &Layout, identity: &str, Asked { key, welcome, .. }: &Asked) -> Result<()> {
     files::directory(&layout.pki(), 0o700)?;
     match &welcome.server {
         Some(server) => shared::take_over(layout, &server.keys, &welcome.authority)?,
         None => files::write(&layout.pki_file("ca", "crt"), welcome.authority.as_bytes(), 0o644)?,
     }
-    Pairs::lock(layout)?.write(node, &Pair { certificate: welcome.certificate.clone(), key: key.clone() })?;
+    Pairs::lock(layout)?.write(identity, &Pair { certificate: welcome.certificate.clone(), key: key.clone() })?;
     // Without these a server signs all its certificates anew: the earlier ones may have been revoked.
     let subjects =
         files::entries(&layout.pki()).into_iter().filter(|file| file.extension().is_some_and(|it| it == "subject"));
@@ -168,6 +187,12 @@ fn take_settings(cluster: &mut Cluster, node: String, Asked { address, welcome, 
         (cluster.incarnation, cluster.recovering, cluster.recovering_store) = (welcome.incarnation, None, None);
         members = Some(server.members);
     }
+    if let Some(witness) = welcome.witness {
+        (cluster.members, cluster.founders, cluster.open_store) = (1, Some(0), true);
+        (cluster.is_witness, cluster.nodes, cluster.reserves_memory) = (true, 0, false);
+        cluster.incarnation = welcome.incarnation;
+        members = Some(witness.members);
+    }
     cluster.joined = Some(Joined { node, api: welcome.api, members });
 }
 
@@ -179,7 +204,7 @@ async fn become_server(layout: &Layout, cluster: &Cluster, facts: &Facts, progre
     }
     up::serve(layout, cluster, facts, progress).await?;
     say!("\nThis machine is the server {} of the cluster.", cluster.node_names().join(", "));
-    if let Some(advice) = store::advice(store::voters(layout).await?) {
+    if let Some(advice) = store::present_advice(layout).await? {
         say!("{advice}");
     }
     say!("Next:\n");

@@ -31,9 +31,9 @@ pub struct Former {
 pub enum Return {
     /// A server that lacks nothing.
     Unchanged,
-    /// A server whose member is still in the store. It gets the cluster's present keys.
+    /// A server or a witness whose member is still in the store. A server gets the cluster's present keys.
     WithItsStore,
-    /// A worker, or a server with a new member.
+    /// A worker, or a server or a witness with a new member.
     Anew,
 }
 
@@ -41,7 +41,7 @@ impl Former {
     pub fn read(layout: &Layout, cluster: Cluster, address: &str, token: &Token) -> Result<Former> {
         let is_at_address =
             |server: &Server| address == SocketAddr::new(server.address, server.ports().join).to_string();
-        let knows_address = !cluster.is_server() && servers::known(layout).iter().any(is_at_address);
+        let knows_address = !cluster.has_store() && servers::known(layout).iter().any(is_at_address);
         let cluster_id = match cluster.is_server() {
             true => incarnation::cluster_id(layout).ok(),
             false => Contacts::load(layout).cluster_id,
@@ -59,7 +59,7 @@ impl Former {
             latest: heard.max(cluster.incarnation),
             trusts_token: pinned::is_trusted(layout, &token.authority),
             knows_address,
-            is_superseded: cluster.is_server() && heard > cluster.incarnation,
+            is_superseded: cluster.has_store() && heard > cluster.incarnation,
             is_marked: Mark::Removed.is_set(layout) || Mark::Joining.is_set(layout),
             cluster,
         };
@@ -70,13 +70,23 @@ impl Former {
 
     /// It keeps its name, by which its volumes are found. A restored server may have taken that of a superseded one.
     pub fn name(&self, given: Option<&String>) -> Result<String> {
-        let own = self.cluster.node_names().swap_remove(0);
+        let own = self.cluster.machine_name();
         match given.filter(|given| **given != own) {
             None => Ok(own),
             Some(given) if self.is_superseded => Ok(given.clone()),
             Some(_) => Err(Error::new(format!("this machine is the node {own} of the cluster, and keeps its name"))
                 .hint(leave(&own))),
         }
+    }
+
+    /// A witness must not keep a node's files or a server's keys, and its member cannot become a server's.
+    pub fn refuse_other_role(&self, as_witness: bool) -> Result<()> {
+        let why = match (self.cluster.is_witness, as_witness) {
+            (true, false) => "this machine is a witness, and can join again only with --witness",
+            (false, true) => "this machine is a node, and cannot be a witness too",
+            _ => return Ok(()),
+        };
+        Err(Error::new(why).hint(leave(&self.cluster.machine_name())))
     }
 
     /// A server whose join was cut short has all that it needs, and the cluster may be waiting for its vote.
@@ -108,6 +118,9 @@ impl Former {
                 "join a server of the cluster as it was last restored or recovered; to go on from that server's data instead, \
                  type there: keelson down; keelson store recover --force",
             ));
+        }
+        if let Some(witness) = &welcome.witness {
+            return Ok(if witness.has_member { Return::WithItsStore } else { Return::Anew });
         }
         let Some(server) = &welcome.server else {
             return match self.cluster.is_server() {

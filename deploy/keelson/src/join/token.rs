@@ -8,9 +8,9 @@ use keelson_supervisor::incarnation::superseded;
 use keelson_supervisor::join::line::{ID, SECRET, Token};
 use keelson_supervisor::join::pinned::{self, fingerprint};
 use keelson_supervisor::join::protocol;
-use keelson_supervisor::join::token::{Kept, Role, directory, hash, kept};
+use keelson_supervisor::join::token::{Kept, Role, directory, kept};
 use keelson_supervisor::processes::supervisor;
-use keelson_supervisor::{files, machine, plan};
+use keelson_supervisor::{files, keys, machine, plan};
 
 use crate::backup::trial;
 use crate::up;
@@ -21,7 +21,7 @@ const MAX_TTL: SignedDuration = SignedDuration::from_hours(24 * 365);
 pub enum TokenAction {
     /// Make a token, and print the command that another machine joins with
     Create {
-        /// What the machine becomes: a worker runs pods, a server also has a part in running the cluster
+        /// What the machine becomes: a worker runs pods, a server also has a part in running the cluster, a witness only votes in the store
         #[arg(long, value_enum, default_value_t = Role::Worker)]
         role: Role,
         /// How long it is valid, such as 30m or 24h
@@ -85,7 +85,7 @@ async fn create(layout: &Layout, role: Role, ttl: SignedDuration) -> Result<()> 
         return Err(Error::new("this machine has no address by which others could reach it")
             .hint("connect it to their network, and name its address there: keelson up --node-ip ADDRESS"));
     }
-    if role == Role::Server {
+    if role != Role::Worker {
         up::open_store(layout, &mut cluster).await?;
     }
     let file = layout.pki_file("ca", "crt");
@@ -94,7 +94,7 @@ async fn create(layout: &Layout, role: Role, ttl: SignedDuration) -> Result<()> 
     let random = |bytes: usize| hex::encode((0..bytes).map(|_| rand::random::<u8>()).collect::<Vec<_>>());
     let token = Token { id: random(ID), secret: random(SECRET), authority: fingerprint(&authority) };
     let end = Timestamp::now() + ttl;
-    let kept = Kept { secret_hash: hash(&token.secret), expires: end.as_second(), role };
+    let kept = Kept { secret_hash: role.hash(&token.secret), expires: end.as_second(), role };
     let text = serde_json::to_vec(&kept).expect("a token is always JSON");
     files::directory(&directory(layout), 0o700)?;
     files::write(&directory(layout).join(&token.id), &text, 0o600)?;
@@ -111,15 +111,25 @@ async fn create(layout: &Layout, role: Role, ttl: SignedDuration) -> Result<()> 
         let log = layout.log(supervisor::NAME);
         output::warn(format_args!("Port {} is not open yet: check {}", address.port(), log.display()));
     }
+    if role == Role::Witness
+        && keys::load(layout)?.encryption.keys().0.is_none()
+        && keys::users_configuration(&cluster).is_none()
+    {
+        output::warn(format_args!(
+            "Warning: Secrets are not encrypted on the witness's disk until: keelson keys encrypt"
+        ));
+    }
+    let flag = if role == Role::Witness { " --witness" } else { "" };
     let secrecy = match role {
         Role::Worker => "",
+        Role::Witness => " Whoever has it can read and change the store: keep it secret, and revoke it afterwards.",
         Role::Server => {
             " Whoever has it can take over the cluster: keep it secret, and revoke it when all have joined."
         }
     };
     output::show(&format!(
         "On the machine that shall join as a {role}, with Keelson installed:\n\n    \
-         sudo keelson join {address} --token {token}\n\nThe token is valid until {end:.0}.{secrecy}\n"
+         sudo keelson join {address} --token {token}{flag}\n\nThe token is valid until {end:.0}.{secrecy}\n"
     ))
 }
 

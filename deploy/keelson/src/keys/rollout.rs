@@ -11,7 +11,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use keelson_cli::{Error, Result, retry};
 use keelson_supervisor::cluster::{Layout, Server};
 use keelson_supervisor::keys::{Encryption, Signing};
-use keelson_supervisor::store::Access;
+use keelson_supervisor::store::{Access, is_witness};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 use x509_parser::pem::Pem;
@@ -54,6 +54,9 @@ async fn check_all(layout: &Layout, path: &str, is_wanted: &dyn Fn(&str) -> bool
     let members = async { Access::own(layout)?.members_now().await };
     let mut checked = Vec::new();
     for member in members.await.map_err(|error| error.to_string())? {
+        if is_witness(&member) {
+            continue;
+        }
         let server = member.peer_ur_ls.first().and_then(|url| api_server_beside(url));
         let server = server.ok_or_else(|| format!("the store member {} belongs to no server", member.name))?;
         if checked.contains(&server) {

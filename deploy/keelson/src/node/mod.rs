@@ -4,6 +4,7 @@
 
 mod drain;
 mod quorum;
+mod witness;
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -14,7 +15,8 @@ use keelson_cli::{Error, Progress, Result, in_time, retry, say};
 use keelson_client::{Client, DeleteOptions, Patch};
 use keelson_formats::terminal::quoted;
 use keelson_supervisor::cluster::{self, Cluster, Layout, REMOVED};
-use keelson_supervisor::store::{Access, Report};
+use keelson_supervisor::store::{Access, Report, is_witness};
+use keelson_supervisor::witness::registry;
 use keelson_supervisor::{api, machine};
 use serde_json::{Value, json};
 use tokio::net::TcpStream;
@@ -40,7 +42,7 @@ pub enum Action {
 
 #[derive(Args)]
 pub struct Removal {
-    /// As `kubectl get nodes` shows it
+    /// As `kubectl get nodes` shows it, or the name of a witness
     name: String,
     /// Give up pods that no controller would make anew, and volumes and snapshots on the node; ignore disruption budgets
     #[arg(long)]
@@ -80,6 +82,12 @@ async fn remove(layout: &Layout, cluster: &Cluster, removal: Removal) -> Result<
     }
     let client = api::client(layout)?;
     let node = in_time("read the node", TIMEOUT, client.all::<Node>().find(name)).await?;
+    if node.is_none()
+        && leaving.iter().all(|report| is_witness(&report.member) || report.url().is_empty())
+        && let Some(witness) = registry::named(layout, name).await?
+    {
+        return witness::remove(layout, &access, &witness).await;
+    }
     if node.is_none() && leaving.is_empty() {
         return Err(Error::new(format!("the cluster has no node {name}")).hint(format!(
             "`keelson status` shows those that it has; to shut out a deleted one: keelson certs revoke --node {}",
@@ -102,7 +110,8 @@ async fn remove(layout: &Layout, cluster: &Cluster, removal: Removal) -> Result<
         drain::refuse_losses(&client, name).await?;
     }
     let voters = staying.iter().filter(|report| !report.member.is_learner).count();
-    if let Some(advice) = store::advice(voters).filter(|_| !leaving.is_empty()) {
+    let has_witness = staying.iter().any(|report| is_witness(&report.member));
+    if let Some(advice) = store::advice(voters, has_witness).filter(|_| !leaving.is_empty()) {
         say!("Without {name}: {advice}");
     }
     let agent = node.as_ref().filter(|node| api::is_ready(node)).and_then(api::agent_address);
@@ -123,7 +132,9 @@ async fn remove(layout: &Layout, cluster: &Cluster, removal: Removal) -> Result<
             .hint("type the command again, with --move-volumes"));
     }
     if !leaving.is_empty() {
-        progress.step("Removing its member of the store", remove_members(&access, name)).await?;
+        progress
+            .step("Removing its member of the store", remove_members(&access, name, |report| is_of(report, name)))
+            .await?;
     }
     progress.step("Deleting the node", delete(layout, &client, name, agent.filter(|_| runs))).await?;
     say!(
@@ -151,12 +162,12 @@ async fn change(client: &Client, name: &str, patch: Value) -> Result<()> {
     drain::unless_gone("change the node", client.all::<Node>().patch(name, &Patch::Merge(patch)).await.map(drop))
 }
 
-async fn remove_members(access: &Access, name: &str) -> Result<()> {
+async fn remove_members(access: &Access, name: &str, leaves: impl Fn(&Report) -> bool) -> Result<()> {
     // Anew: a drain takes minutes.
-    let (mut leaving, staying): (Vec<_>, Vec<_>) =
-        access.reports().await.into_iter().partition(|report| is_of(report, name));
+    let (mut leaving, staying): (Vec<_>, Vec<_>) = access.reports().await.into_iter().partition(leaves);
     quorum::check(name, &leaving, &staying)?;
-    let heir = staying.iter().find(|report| report.status.is_ok() && !report.member.is_learner);
+    let heir =
+        staying.iter().find(|report| report.status.is_ok() && !report.member.is_learner && !is_witness(&report.member));
     if let Some(heir) = heir.filter(|_| leaving.iter().any(Report::leads)) {
         // That spares the others an election, which they hold if it fails.
         let _ = store::move_leader(access, &heir.member.name).await;

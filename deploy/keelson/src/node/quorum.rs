@@ -1,7 +1,7 @@
 //! Whether the store lives through the removal of a machine's members.
 
 use keelson_cli::{Error, Result};
-use keelson_supervisor::store::Report;
+use keelson_supervisor::store::{Report, is_witness};
 
 use crate::store::without_quorum;
 
@@ -12,6 +12,10 @@ pub fn check(node: &str, leaving: &[Report], staying: &[Report]) -> Result<()> {
     if after.is_empty() {
         return Err(Error::new(format!("{node} has the last voter of the store: the cluster would end with it"))
             .hint("let another server join first; or end the cluster with `keelson down --purge`"));
+    }
+    if after.iter().all(|report| is_witness(&report.member)) {
+        return Err(Error::new(format!("{node} is the last server, and a witness cannot run the cluster"))
+            .hint("let another server join first"));
     }
     if let Some(silent) = without_quorum(&now) {
         return Err(Error::new(format!(

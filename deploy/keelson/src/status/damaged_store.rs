@@ -45,7 +45,11 @@ pub async fn explaining(layout: &Layout, cluster: &Cluster, start: impl Future<O
 /// One line for each such member, and one with the backup that would help.
 pub async fn problems(layout: &Layout, cluster: &Cluster) -> Vec<String> {
     let mut problems = records::problems(layout, cluster);
-    if records::is_beyond_repair(layout, cluster) {
+    if cluster.is_witness {
+        if records::is_waiting(layout, cluster) {
+            problems.push("start the servers: they repair a witness when they are a quorum without it".to_owned());
+        }
+    } else if records::is_beyond_repair(layout, cluster) {
         problems.push(last_resort(layout).await);
     } else if records::is_waiting(layout, cluster) {
         // A restore would supersede the servers that still have everything.

@@ -12,7 +12,7 @@ use keelson_supervisor::daemon::conditions::{Condition, POD_TRAFFIC_BLOCKED, PRO
 use keelson_supervisor::daemon::pod_traffic;
 use keelson_supervisor::plan::{self, ProcessSpec};
 use keelson_supervisor::processes::{Record, supervisor};
-use keelson_supervisor::store::{Access, Report, records};
+use keelson_supervisor::store::{Access, Report, is_witness, records};
 use keelson_supervisor::{api, hangs, machine, manifests};
 use serde::Serialize;
 
@@ -66,6 +66,7 @@ struct Actor {
 struct Member {
     name: String,
     role: &'static str,
+    witness: bool,
     raft_term: u64,
     raft_index: u64,
     size_bytes: i64,
@@ -125,8 +126,10 @@ pub async fn status(layout: &Layout, format: Format) -> Result<()> {
         status.add_process(layout, spec, probe.err());
     }
     let reports = members?;
-    status.problems.extend(damaged_store::lost_quorum(layout, &cluster, &reports));
-    status.store_members = summaries(reports);
+    if cluster.is_server() {
+        status.problems.extend(damaged_store::lost_quorum(layout, &cluster, &reports));
+    }
+    status.store_members = summaries(reports, &cluster);
     for Member { name, error, .. } in &status.store_members {
         status.problems.extend(error.iter().map(|error| format!("store member {name}: {error}")));
     }
@@ -241,7 +244,8 @@ impl Status {
                 "STORE MEMBER", "ROLE", "RAFT TERM", "RAFT INDEX", "SIZE"
             ));
         }
-        for Member { name, role, raft_term, raft_index, size_bytes, error } in &self.store_members {
+        for Member { name, role, witness, raft_term, raft_index, size_bytes, error } in &self.store_members {
+            let name = if *witness { format!("{name} (witness)") } else { name.clone() };
             lines.push(match error {
                 Some(error) if *raft_term == 0 => format!("{name:<24} unreachable: {error}"),
                 _ => format!(
@@ -250,8 +254,12 @@ impl Status {
                 ),
             });
         }
-        lines.extend(store::advice(self.store_members.iter().filter(|member| member.role != "learner").count()));
+        let voters = self.store_members.iter().filter(|member| member.role != "learner").count();
+        lines.extend(store::advice(voters, self.store_members.iter().any(|member| member.witness)));
         lines.extend(self.notes.iter().cloned());
+        if self.api_servers.is_empty() {
+            return lines;
+        }
         lines.extend([String::new(), format!("{:<32} STATUS", "API SERVER")]);
         lines.extend(self.api_servers.iter().map(|ApiServer { url, error }| match error {
             None => format!("{url:<32} answers"),
@@ -270,18 +278,25 @@ impl Status {
 }
 
 async fn members(layout: &Layout, cluster: &Cluster) -> Result<Vec<Report>> {
-    if !cluster.is_server() {
+    if !cluster.has_store() {
         return Ok(Vec::new());
     }
-    Ok(Access::own(layout)?.reports().await)
+    let mut reports = Access::own(layout)?.reports().await;
+    // A witness reaches only its own member, and does not list the members for that.
+    if let Some(own) = reports.first_mut().filter(|_| cluster.is_witness) {
+        own.member.name = cluster.machine_name();
+        own.member.is_learner = own.status.as_ref().is_ok_and(|status| status.is_learner);
+    }
+    Ok(reports)
 }
 
-fn summaries(reports: Vec<Report>) -> Vec<Member> {
+fn summaries(reports: Vec<Report>, cluster: &Cluster) -> Vec<Member> {
     let mut members = Vec::new();
     for report in reports {
         let name = if report.member.name.is_empty() { report.url() } else { &report.member.name }.to_owned();
         let mut member =
             Member { name, role: if report.member.is_learner { "learner" } else { "follower" }, ..Member::default() };
+        member.witness = cluster.is_witness || is_witness(&report.member);
         match &report.status {
             Ok(status) => {
                 if report.leads() {

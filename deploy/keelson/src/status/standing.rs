@@ -1,7 +1,8 @@
 //! Where a machine stands in its cluster: its incarnation, and whether it is a trial, superseded or a duplicate.
 
+use jiff::{SignedDuration, Timestamp};
 use keelson_cli::Result;
-use keelson_supervisor::cluster::{Cluster, Layout};
+use keelson_supervisor::cluster::{Cluster, Layout, Mark};
 use keelson_supervisor::duplicate;
 use keelson_supervisor::incarnation::{self, Contacts, Signed, superseded};
 use keelson_supervisor::pki::Certificate;
@@ -9,11 +10,15 @@ use serde::Serialize;
 
 use crate::backup::trial;
 
+/// A renewal that is overdue by more than this is a problem.
+const RENEWAL_GRACE: SignedDuration = SignedDuration::from_hours(1);
+
 /// The part of `keelson status`.
 #[derive(Default, Serialize)]
 pub struct Standing {
     incarnation: u64,
     trial: bool,
+    witness: bool,
     superseded: bool,
     duplicate: bool,
     #[serde(skip)]
@@ -25,8 +30,24 @@ pub struct Standing {
 impl Standing {
     pub fn of(layout: &Layout, cluster: &Cluster) -> Result<Standing> {
         let incarnation = incarnation::current(layout, cluster)?;
-        let mut standing = Standing { incarnation, trial: cluster.is_trial, ..Standing::default() };
+        let mut standing =
+            Standing { incarnation, trial: cluster.is_trial, witness: cluster.is_witness, ..Standing::default() };
         standing.lines.extend(cluster.is_trial.then(|| trial::NOTICE.to_owned()));
+        if cluster.is_witness {
+            standing
+                .lines
+                .push("This machine is a witness. `keelson status` on a server shows the whole cluster.".to_owned());
+            standing.problems.extend(Mark::Removed.refuse(layout).err().map(|error| error.to_string()));
+            // Nothing else on a witness would show that its supervisor reaches no server.
+            if let Ok(own) = Certificate::read(layout, &cluster.identity_name())
+                && own.renewal() + RENEWAL_GRACE < Timestamp::now()
+            {
+                standing.problems.push(format!(
+                    "no server has renewed the certificate that ends at {}; try `keelson certs renew`",
+                    own.ends
+                ));
+            }
+        }
         if let Err(error) = superseded::refuse(layout, cluster) {
             standing.superseded = true;
             standing.problems.push(error.to_string());
@@ -46,7 +67,7 @@ impl Standing {
             let more = if untold.len() > some.len() { ", ..." } else { "" };
             standing.lines.push(format!("Machines from before that have not confirmed it: {}{more}", some.join(", ")));
         }
-        if !cluster.is_server() && Certificate::read(layout, &cluster.node_names()[0])?.incarnation != incarnation {
+        if !cluster.has_store() && Certificate::read(layout, &cluster.node_names()[0])?.incarnation != incarnation {
             standing.problems.push(format!(
                 "the cluster was {own}, and has not given this worker a certificate yet; if that lasts, join it again with a new token"
             ));

@@ -1,7 +1,7 @@
 //! How the members are, and what they are asked to do now and then.
 
 use keelson_cli::{Error, Result, say};
-use keelson_supervisor::store::{Access, refused};
+use keelson_supervisor::store::{Access, is_witness, refused};
 use keelson_wire::etcdserverpb::kv_client::KvClient;
 use keelson_wire::etcdserverpb::maintenance_client::MaintenanceClient;
 use keelson_wire::etcdserverpb::{
@@ -98,6 +98,10 @@ pub async fn erase_history(access: &Access) -> Result<()> {
 
 pub async fn move_leader(access: &Access, wanted: &str) -> Result<()> {
     let member = access.member(wanted).await?;
+    if is_witness(&member) {
+        return Err(Error::new(format!("{wanted} is a witness, and would hand the leadership back"))
+            .hint("name a server's member"));
+    }
     let mut client = MaintenanceClient::new(access.connect(&access.leader().await?).await?);
     let moved = client.move_leader(MoveLeaderRequest { target_id: member.id }).await;
     moved.map_err(|status| refused("move the leadership", &status))?;

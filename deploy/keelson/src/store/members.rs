@@ -1,13 +1,11 @@
 //! Who belongs to the store.
 
 use clap::Subcommand;
-use keelson_cli::{Result, say};
+use keelson_cli::{Error, Result, say};
 use keelson_formats::terminal::quoted;
-use keelson_supervisor::store::{Access, refused};
-use keelson_wire::etcdserverpb::cluster_client::ClusterClient;
-use keelson_wire::etcdserverpb::{
-    Member, MemberAddRequest, MemberAddResponse, MemberPromoteRequest, MemberRemoveRequest, MemberUpdateRequest,
-};
+use keelson_supervisor::store::membership::{announce, promote, remove, update};
+use keelson_supervisor::store::{Access, is_witness};
+use keelson_wire::etcdserverpb::Member;
 
 #[derive(Subcommand)]
 pub enum Action {
@@ -43,7 +41,13 @@ pub enum Action {
 
 fn line(member: &Member) -> String {
     let name = if member.name.is_empty() { "(not started)" } else { &member.name };
-    let role = if member.is_learner { "learner" } else { "voter" };
+    let role = if member.is_learner {
+        "learner"
+    } else if is_witness(member) {
+        "witness"
+    } else {
+        "voter"
+    };
     let (peers, clients) = (member.peer_ur_ls.join(","), member.client_ur_ls.join(","));
     format!("{:<16x}  {name:<20} {role:<8} {peers:<32} {clients}", member.id)
 }
@@ -64,6 +68,14 @@ pub async fn act(access: &Access, action: Action) -> Result<()> {
         }
         Action::Remove { member } => {
             let id = access.member(&member).await?.id;
+            let mut staying = access.members().await?;
+            staying.retain(|other| other.id != id && !other.is_learner);
+            if !staying.is_empty() && staying.iter().all(is_witness) {
+                return Err(Error::new(format!(
+                    "without {member} only witnesses would vote, and no API server uses those"
+                ))
+                .hint("let another server join first"));
+            }
             remove(access, id).await?;
             say!(
                 "{member} ({id:x}) is no member any more. Stop it; to have it back, empty its data directory and\n\
@@ -78,28 +90,6 @@ pub async fn act(access: &Access, action: Action) -> Result<()> {
         }
     }
     Ok(())
-}
-
-pub async fn remove(access: &Access, id: u64) -> Result<()> {
-    let removed = ClusterClient::new(access.any().await?).member_remove(MemberRemoveRequest { id }).await;
-    removed.map(drop).map_err(|status| refused("remove the member", &status))
-}
-
-pub async fn update(access: &Access, id: u64, peer_ur_ls: Vec<String>) -> Result<()> {
-    let updated = ClusterClient::new(access.any().await?).member_update(MemberUpdateRequest { id, peer_ur_ls }).await;
-    updated.map(drop).map_err(|status| refused("update the member", &status))
-}
-
-pub async fn promote(access: &Access, id: u64) -> Result<()> {
-    let mut client = ClusterClient::new(access.any().await?);
-    let promoted = client.member_promote(MemberPromoteRequest { id }).await;
-    promoted.map(drop).map_err(|status| refused("promote the member", &status))
-}
-
-pub async fn announce(access: &Access, peer_ur_ls: Vec<String>) -> Result<MemberAddResponse> {
-    let mut client = ClusterClient::new(access.any().await?);
-    let added = client.member_add(MemberAddRequest { peer_ur_ls, is_learner: true }).await;
-    added.map(tonic::Response::into_inner).map_err(|status| refused("add the member", &status))
 }
 
 async fn add(access: &Access, name: &str, peer_urls: Vec<String>) -> Result<()> {

@@ -20,9 +20,9 @@ use keelson_supervisor::store::{self, Access, Endpoints};
 use snapshots::Snapshot;
 
 pub use aside::set_aside;
+pub use keelson_supervisor::store::membership::remove;
 pub use maintenance::{erase_history, move_leader};
-pub use members::remove;
-pub use own::{advice, settle, voters, without_quorum};
+pub use own::{advice, present_advice, settle, without_quorum};
 pub use snapshots::{begin_incarnation, restore_alone, summary};
 
 #[derive(Subcommand)]

@@ -4,10 +4,9 @@ use std::time::{Duration, Instant};
 
 use keelson_cli::{Error, Result};
 use keelson_supervisor::cluster::{Cluster, Layout, Mark};
-use keelson_supervisor::store::{Access, Report, records};
+use keelson_supervisor::store::membership::{announce, promote, update};
+use keelson_supervisor::store::{Access, Report, is_witness, records};
 use keelson_wire::etcdserverpb::Member;
-
-use super::members::{announce, promote, update};
 
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -97,9 +96,10 @@ pub async fn settle(layout: &Layout, cluster: &Cluster, limit: Duration) -> Resu
     Ok(())
 }
 
-pub async fn voters(layout: &Layout) -> Result<usize> {
+/// The [`advice`] on the store as it is now.
+pub async fn present_advice(layout: &Layout) -> Result<Option<String>> {
     let members = Access::own(layout)?.members_now().await?;
-    Ok(members.iter().filter(|member| !member.is_learner).count())
+    Ok(advice(members.iter().filter(|member| !member.is_learner).count(), members.iter().any(is_witness)))
 }
 
 /// Those that do not respond, if the others are no majority.
@@ -110,11 +110,12 @@ pub fn without_quorum(voters: &[&Report]) -> Option<String> {
 }
 
 /// What to know of a number of voters that survives no more failures than the odd one below it.
-pub fn advice(voters: usize) -> Option<String> {
+pub fn advice(voters: usize, has_witness: bool) -> Option<String> {
+    let next = if has_witness { "server" } else { "server or a witness" };
     let may_fail = voters.saturating_sub(1) / 2;
     let survives = if may_fail == 0 { "none of them may fail".to_owned() } else { format!("{may_fail} may fail") };
     (voters > 0 && voters.is_multiple_of(2)).then(|| {
-        format!("The store has {voters} voting members: {survives}, as with {}. Let one more server join.", voters - 1)
+        format!("The store has {voters} voting members: {survives}, as with {}. Let one more {next} join.", voters - 1)
     })
 }
 
@@ -143,8 +144,10 @@ mod tests {
 
     #[test]
     fn an_even_number_of_voters_is_pointed_out() {
-        assert_eq!([0, 1, 3, 5].map(advice), [None, None, None, None]);
-        assert!(advice(2).is_some_and(|text| text.contains("none of them may fail, as with 1.")));
-        assert!(advice(4).is_some_and(|text| text.contains("1 may fail, as with 3.")));
+        assert_eq!([0, 1, 3, 5].map(|voters| advice(voters, false)), [None, None, None, None]);
+        assert!(advice(2, false).is_some_and(|text| text.contains("none of them may fail, as with 1.")));
+        assert!(advice(2, false).is_some_and(|text| text.contains("or a witness")));
+        assert!(advice(2, true).is_some_and(|text| !text.contains("witness")));
+        assert!(advice(4, false).is_some_and(|text| text.contains("1 may fail, as with 3.")));
     }
 }

@@ -31,6 +31,7 @@ pub struct Recover {
 
 /// Returns the name of the survivor.
 fn refuse_recovery(layout: &Layout, cluster: &Cluster, options: &Recover) -> Result<String> {
+    cluster.refuse_witness("it lacks the cluster's keys: recover a server that has its data, or restore a backup")?;
     // It would supersede the original.
     duplicate::refuse(layout)?;
     let names = cluster.member_names();

@@ -137,6 +137,7 @@ pub fn restore(layout: &Layout, options: &RestoreOptions) -> Result<()> {
     let Some((member, cluster)) = own else {
         return run(&restoring(options, options.bump_revision.unwrap_or(number::GAP)));
     };
+    cluster.refuse_witness("restore the snapshot on a server, and let the witness join again")?;
     let _alone = files::lock(&layout.configuration())?;
     if supervisor::is_running(layout) {
         return Err(Error::new("the cluster runs").hint("stop it first: keelson down"));

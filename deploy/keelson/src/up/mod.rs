@@ -4,6 +4,7 @@ mod options;
 pub mod restart;
 mod rollout;
 mod waiting;
+pub mod witness;
 
 use std::net::IpAddr;
 use std::path::Path;
@@ -40,10 +41,19 @@ pub const WORKER_STEPS: u32 = 4;
 pub async fn up(layout: &Layout, options: Options) -> Result<()> {
     let binaries = binaries(options.binaries.as_deref())?;
     backup::refuse_half_restored(layout)?;
-    doctor::preflight(layout)?;
+    let is_witness = matches!(Cluster::load(layout), Ok(Some(cluster)) if cluster.is_witness);
+    doctor::preflight(layout, is_witness)?;
     let is_worker = matches!(Cluster::load(layout), Ok(Some(cluster)) if !cluster.is_server());
-    let mut progress = Progress::new(2 + if is_worker { WORKER_STEPS } else { SERVER_STEPS });
-    let facts = progress.step("Checking the machine", async { machine::check(&binaries) }).await?;
+    let steps = if is_witness {
+        witness::STEPS
+    } else if is_worker {
+        WORKER_STEPS
+    } else {
+        SERVER_STEPS
+    };
+    let mut progress = Progress::new(2 + steps);
+    let check = if is_witness { machine::check_witness } else { machine::check };
+    let facts = progress.step("Checking the machine", async { check(&binaries) }).await?;
     duplicate::check(layout, options.moved).await?;
     let taken_up =
         async { Ok((files::lock(&layout.configuration())?, configure(layout, &options, binaries, &facts)?)) };
@@ -52,6 +62,10 @@ pub async fn up(layout: &Layout, options: Options) -> Result<()> {
     integrity::check(layout, &cluster)?;
     renewal::check(layout, &cluster)?;
     waiting::unless_superseded(layout, &cluster, replace_binaries(layout, &cluster, &facts)).await?;
+    if cluster.is_witness {
+        witness::start(layout, &cluster, &mut progress).await?;
+        return upgrade::remember(layout, &cluster);
+    }
     if !cluster.is_server() {
         work(layout, &cluster, &mut progress).await?;
         return upgrade::remember(layout, &cluster);
@@ -203,7 +217,9 @@ fn issue(layout: &Layout, cluster: &Cluster, facts: &Facts) -> Result<()> {
 }
 
 pub fn start(layout: &Layout, cluster: &Cluster) -> Result<()> {
-    install_plugins(layout, &cluster.binaries)?;
+    if !cluster.is_witness {
+        install_plugins(layout, &cluster.binaries)?;
+    }
     permissions::restrict(layout, cluster)?;
     supervisor::start(layout)
 }

@@ -34,6 +34,7 @@ pub fn backup(layout: &Layout) -> PathBuf {
 /// Those that are to run, by their names.
 fn to_run(cluster: &Cluster) -> Vec<(&'static str, PathBuf)> {
     let components = COMPONENTS.into_iter().chain([gateway::NAME]).map(|name| (name, binary(&cluster.binaries, name)));
+    let components = components.filter(|(name, _)| !cluster.is_witness || *name == "raftstore");
     components.chain(std::env::current_exe().map(|this| ("keelson", this))).collect()
 }
 
@@ -97,7 +98,7 @@ pub async fn keep_old(layout: &Layout, cluster: &Cluster, facts: &Facts) -> Resu
         // Whoever installed it may not have.
         files::sync(&draft.join(name))?;
     }
-    if running("raftstore").is_some() {
+    if cluster.is_server() && running("raftstore").is_some() {
         match take::take_as_it_is(layout).await {
             Ok(taken) => files::copy(&taken.file, &draft.join(BACKUP), 0o600)?,
             // The new version may be what mends the store.

@@ -42,7 +42,7 @@ pub async fn turn(layout: &Layout, back: bool) -> Result<()> {
     }
     kept::go_back(layout, &cluster)?;
     supervisor::end(layout).await;
-    if !kept::has_gateway(layout) {
+    if !kept::has_gateway(layout) && !cluster.is_witness {
         // The earlier release would neither stop it nor know it.
         processes::end_gateways(layout, &cluster, &machine::facts(), |_| false).await;
         network::remove_gateway_address(&cluster).await?;

@@ -91,6 +91,10 @@ async fn is_needed(layout: &Layout, process: &ProcessSpec) -> Result<bool> {
     let mut voters = in_time("list the members", RESPONSE_TIMEOUT, access.members_now()).await?;
     voters.retain(|member| !member.is_learner);
     let others = voters.iter().filter(|member| member.name != process.owner());
+    if Cluster::demand(layout)?.is_witness {
+        let responses = futures::future::join_all(others.map(|member| access.takes_part(member))).await;
+        return Ok(costs_the_quorum(voters.len(), responses.into_iter().filter(|takes_part| *takes_part).count()));
+    }
     let asked = others.filter_map(|member| member.client_ur_ls.first()).map(|url| access.status(url));
     let responses = futures::future::join_all(asked).await;
     Ok(costs_the_quorum(voters.len(), responses.iter().flatten().filter(|status| status.leader != 0).count()))

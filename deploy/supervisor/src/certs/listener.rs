@@ -1,4 +1,4 @@
-//! Where a worker learns which CAs count, and gets its next certificate by showing the one that it has.
+//! Where a worker or a witness learns which CAs count, and gets its next certificate by showing the one that it has.
 //!
 //! One JSON document goes each way, over mutual TLS. Unlike any other listener it admits a worker of an earlier incarnation, which
 //! gets here the certificate of the present one. The port also serves the exchange of statements about incarnations.
@@ -16,9 +16,11 @@ use serde::{Deserialize, Serialize};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
-use super::revoked;
-use crate::cluster::{Cluster, Layout, Server};
-use crate::pki::{Authority, Certificate, Subject};
+use super::{report, revoked};
+use crate::cluster::{Cluster, Layout, Server, servers};
+use crate::pki::{Authority, Certificate, Subject, witness_admission};
+use crate::store::records;
+use crate::witness::membership::{self, Call};
 use crate::{api, files, incarnation};
 
 const AT_ONCE: usize = 128;
@@ -32,10 +34,12 @@ struct Request {
     incarnation: Option<u64>,
     #[serde(default)]
     slot: u8,
+    #[serde(default)]
+    witness: Option<Call>,
 }
 
 /// In PEM.
-#[derive(Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 pub struct Reply {
     pub authorities: String,
     pub certificate: Option<String>,
@@ -43,6 +47,12 @@ pub struct Reply {
     pub cluster_id: Option<String>,
     #[serde(default)]
     pub virtual_ip: Option<IpAddr>,
+    /// For a witness, which cannot ask the API: all servers.
+    #[serde(default)]
+    pub servers: Vec<Server>,
+    /// For a witness: the cluster has removed it.
+    #[serde(default)]
+    pub is_removed: bool,
 }
 
 /// Its configurations do not compare incarnations.
@@ -62,8 +72,12 @@ pub async fn ask(
     signing_request: Option<String>,
 ) -> Result<Reply> {
     let current = incarnation::current(layout, cluster)?;
+    let witness = cluster.is_witness.then(|| Call {
+        has_started: records::member_id(layout, &cluster.machine_name()).is_some(),
+        certificates: report::of_witness(layout, cluster),
+    });
     let asked = async {
-        let config = identity(layout, &cluster.node_names()[0])?.client_config().map_err(io::Error::other)?;
+        let config = identity(layout, &cluster.identity_name())?.client_config().map_err(io::Error::other)?;
         let socket = if server.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
         if let Some(address) = cluster.address {
             socket.bind(SocketAddr::new(address, 0))?;
@@ -74,8 +88,11 @@ pub async fn ask(
         if shown.map(|certificate| incarnation_of(certificate)) != Some(current) {
             return Err(io::Error::other("it is of another incarnation of the cluster"));
         }
-        incarnation::send(&mut stream, &Request { signing_request, incarnation: Some(current), slot: cluster.slot })
-            .await?;
+        incarnation::send(
+            &mut stream,
+            &Request { signing_request, incarnation: Some(current), slot: cluster.slot, witness },
+        )
+        .await?;
         incarnation::receive::<Result<Reply, String>>(&mut stream).await?.map_err(io::Error::other)
     };
     in_time(&format!("ask {server} for certificates"), TIMEOUT, asked).await
@@ -109,6 +126,16 @@ async fn converse(layout: &Layout, cluster: &Cluster, stream: TcpStream) -> io::
 
 async fn respond(layout: &Layout, cluster: &Cluster, shown: &[u8], peer: IpAddr, request: Request) -> Result<Reply> {
     let caller = Identity::of_certificate(shown).unwrap_or_default();
+    if let Some(admission) = witness_admission(&caller.common_name, &caller.organizations) {
+        // Unlike a worker, a witness cannot follow a restore: its data is of the earlier store.
+        if incarnation_of(shown) != cluster.incarnation {
+            return Err(Error::new("this server is of another incarnation of the cluster"));
+        }
+        if request.signing_request.is_some() {
+            revoked::refuse(layout, shown).await?;
+        }
+        return respond_to_witness(layout, cluster, admission, peer, request).await;
+    }
     let node = caller.common_name.strip_prefix("system:node:").filter(|_| caller.organizations == ["system:nodes"]);
     let node = node.ok_or_else(|| Error::new(format!("{} is no node", caller.common_name)))?;
     if incarnation_of(shown) > cluster.incarnation || request.incarnation.is_some_and(|it| it != cluster.incarnation) {
@@ -131,6 +158,31 @@ async fn respond(layout: &Layout, cluster: &Cluster, shown: &[u8], peer: IpAddr,
         revoked::refuse(layout, shown).await?;
         tracing::info!(node, %peer, "renewed a worker's certificate");
     }
+    reply(layout, cluster, certificate)
+}
+
+async fn respond_to_witness(
+    layout: &Layout,
+    cluster: &Cluster,
+    admission: &str,
+    peer: IpAddr,
+    request: Request,
+) -> Result<Reply> {
+    let call = request.witness.ok_or_else(|| Error::new("the request is not a witness's"))?;
+    let machine = Server { address: peer, slot: request.slot };
+    if !membership::reconcile(layout, admission, machine, call).await? {
+        return Ok(Reply { is_removed: true, ..Reply::default() });
+    }
+    // A server tells these machines of a restore.
+    incarnation::note_worker(layout, machine);
+    let subject = Subject::of_witness(admission, peer, cluster.incarnation);
+    let certificate = request.signing_request.map(|pem| Authority::ensure(layout)?.sign(&pem, &subject)).transpose()?;
+    let mut servers: Vec<Server> = Server::own(cluster).into_iter().chain(servers::known(layout)).collect();
+    servers.sort_unstable();
+    Ok(Reply { servers, ..reply(layout, cluster, certificate)? })
+}
+
+fn reply(layout: &Layout, cluster: &Cluster, certificate: Option<String>) -> Result<Reply> {
     let (authorities, cluster_id) = (files::text(&layout.pki_file("ca", "crt"))?, incarnation::cluster_id(layout).ok());
-    Ok(Reply { authorities, certificate, cluster_id, virtual_ip: cluster.virtual_ip })
+    Ok(Reply { authorities, certificate, cluster_id, virtual_ip: cluster.virtual_ip, ..Reply::default() })
 }

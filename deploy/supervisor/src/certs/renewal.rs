@@ -10,7 +10,7 @@ use rand::seq::SliceRandom;
 
 use super::report::{self, Report};
 use super::{authorities, listener};
-use crate::cluster::{Cluster, Followed, Layout, Network, servers};
+use crate::cluster::{Cluster, Followed, Layout, Mark, Network, servers};
 use crate::pki::{self, Certificate, Pair, Pairs, SigningRequest, kubeconfig};
 use crate::{files, incarnation, keys, machine};
 
@@ -33,7 +33,7 @@ pub fn check(layout: &Layout, cluster: &Cluster) -> Result<()> {
     if cluster.is_server() {
         return Ok(());
     }
-    let Certificate { begins, ends, .. } = Certificate::read(layout, &cluster.node_names()[0])?;
+    let Certificate { begins, ends, .. } = Certificate::read(layout, &cluster.identity_name())?;
     if (begins..ends).contains(&now) {
         return Ok(());
     }
@@ -100,6 +100,10 @@ async fn round(layout: &Layout, reported: &mut Option<Report>) -> Result<()> {
     // Neither may hold up the other.
     let renewed = renew(layout, &cluster, false).await;
     keys::follow(layout, &cluster).await.and(renewed)?;
+    if cluster.is_witness {
+        // Its report has gone with its call.
+        return Ok(());
+    }
     let report = report::of_this_machine(layout, &cluster)?;
     if reported.as_ref() != Some(&report) {
         report::send(layout, &cluster, &report).await?;
@@ -145,11 +149,17 @@ fn sign(layout: &Layout, all: bool) -> Result<()> {
 }
 
 async fn ask(layout: &Layout, cluster: &Cluster, socket: SocketAddr, anyway: bool) -> Result<()> {
-    let node = &cluster.node_names()[0];
+    let node = &cluster.identity_name();
     let odd =
         || Error::new(format!("{socket} sent no certificate that is valid now")).hint("compare the machines' clocks");
-    let listener::Reply { authorities, cluster_id, virtual_ip, .. } =
+    let listener::Reply { authorities, cluster_id, virtual_ip, servers: listed, is_removed, .. } =
         listener::ask(layout, cluster, socket, None).await?;
+    if is_removed {
+        return Mark::Removed.set(layout).and(Err(Mark::Removed.rejection()));
+    }
+    if !listed.is_empty() && listed != servers::known(layout) {
+        servers::replace(layout, &listed, cluster.incarnation)?;
+    }
     if cluster_id.is_some() {
         incarnation::Contacts::change(layout, |known| (known.cluster_id, known.virtual_ip) = (cluster_id, virtual_ip))?;
     }

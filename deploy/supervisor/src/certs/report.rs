@@ -1,4 +1,4 @@
-//! What a machine says of its certificates, in annotations of its Nodes.
+//! What a machine says of its certificates, in annotations of its Nodes. A witness says it in the registry of witnesses.
 
 use std::time::{Duration, Instant};
 
@@ -9,6 +9,8 @@ use serde_json::json;
 
 use crate::cluster::{Cluster, Layout};
 use crate::pki::Certificate;
+use crate::store::Access;
+use crate::witness::registry;
 use crate::{api, files};
 
 const TRUSTS: &str = "keelson.dev/authorities";
@@ -31,8 +33,15 @@ fn names(bundle: &str) -> String {
 
 /// True after a renewal that succeeded.
 pub fn of_this_machine(layout: &Layout, cluster: &Cluster) -> Result<Report> {
-    let ends = Certificate::read(layout, &cluster.node_names()[0])?.ends.strftime("%F").to_string();
+    let ends = Certificate::read(layout, &cluster.identity_name())?.ends.strftime("%F").to_string();
     Ok(Report { trusts: names(&files::text(&layout.pki_file("ca", "crt"))?), ends })
+}
+
+/// Returns `None` until the witness has a certificate of the CA that signs now.
+pub(super) fn of_witness(layout: &Layout, cluster: &Cluster) -> Option<(String, String)> {
+    let Report { trusts, ends } = of_this_machine(layout, cluster).ok()?;
+    let issuer = Certificate::read(layout, &cluster.identity_name()).ok()?.issuer;
+    (trusts.split(',').next() == Some(&issuer)).then_some((trusts, ends))
 }
 
 pub async fn send(layout: &Layout, cluster: &Cluster, report: &Report) -> Result<()> {
@@ -44,7 +53,7 @@ pub async fn send(layout: &Layout, cluster: &Cluster, report: &Report) -> Result
     Ok(())
 }
 
-/// By the names of the nodes.
+/// By the names of the nodes, and on a server also of the witnesses.
 pub async fn all(layout: &Layout) -> Result<Vec<(String, Report)>> {
     let nodes = in_time("ask the cluster", TIMEOUT, api::nodes(&api::client(layout)?)).await?;
     let report = |node: Node| {
@@ -52,7 +61,23 @@ pub async fn all(layout: &Layout) -> Result<Vec<(String, Report)>> {
         let [trusts, ends] = [TRUSTS, ENDS].map(|key| annotations.remove(key).unwrap_or_else(|| "unknown".to_owned()));
         (node.metadata.name.unwrap_or_default(), Report { trusts, ends })
     };
-    Ok(nodes.into_iter().map(report).collect())
+    Ok(nodes.into_iter().map(report).chain(of_witnesses(layout).await?).collect())
+}
+
+async fn of_witnesses(layout: &Layout) -> Result<Vec<(String, Report)>> {
+    let cluster = Cluster::demand(layout)?;
+    if !cluster.is_server() || cluster.is_alone() {
+        return Ok(Vec::new());
+    }
+    let (members, mut reports) = (Access::own(layout)?.members_now().await?, Vec::new());
+    for witness in registry::all(layout).await? {
+        // A machine whose join has failed has no member, and must not hold up a change of the CA.
+        if members.iter().any(|member| witness.owns(member)) {
+            let (trusts, ends) = witness.certificates.unwrap_or_else(|| ("unknown".to_owned(), "unknown".to_owned()));
+            reports.push((witness.name, Report { trusts, ends }));
+        }
+    }
+    Ok(reports)
 }
 
 pub async fn until_all_have(layout: &Layout, bundle: &str) -> Result<()> {

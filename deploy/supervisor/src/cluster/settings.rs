@@ -18,7 +18,9 @@ use super::{Layout, PerFamily, Ports};
 use crate::files;
 
 /// The version of `cluster.json`; a newer one is refused.
-const FORMAT: u32 = 4;
+const FORMAT: u32 = 5;
+/// Of every machine but a witness, which an earlier release would take for a server.
+const INCARNATION_FORMAT: u32 = 4;
 /// Of a cluster that has never been restored or recovered. An earlier release would take any other for the first incarnation.
 const IPV6_FORMAT: u32 = 3;
 /// Of a cluster without IPv6.
@@ -48,6 +50,9 @@ pub struct Cluster {
     /// Made by `keelson restore --trial`: only a store and an API server, cut off from every network.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_trial: bool,
+    /// The machine has a voter of the store, and neither a node nor a control plane.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_witness: bool,
     /// Tells clusters on one machine apart: ports, link names, subnets and cgroups follow from it.
     pub slot: u8,
     pub network: Network,
@@ -155,7 +160,7 @@ pub struct Joined {
     pub node: String,
     /// The gRPC listener of the API server by which it joined.
     pub api: String,
-    /// If it is a server: the members of the store that were there before its own. A worker runs nothing but the node.
+    /// If it is a server or a witness: the members of the store that were there before its own. A worker runs nothing but the node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub members: Option<Vec<Member>>,
 }
@@ -212,12 +217,19 @@ impl Cluster {
 
     /// For commands that only a server takes. `hint` says where to type them.
     pub fn require_server(&self, hint: &str) -> Result<()> {
+        self.refuse_witness(hint)?;
         if self.is_server() { Ok(()) } else { Err(Error::new("this machine is a worker").hint(hint)) }
+    }
+
+    /// For commands that need a node, the API or the cluster's keys.
+    pub fn refuse_witness(&self, hint: &str) -> Result<()> {
+        if self.is_witness { Err(Error::new("this machine is a witness").hint(hint)) } else { Ok(()) }
     }
 
     pub fn save(&self, layout: &Layout) -> Result<()> {
         let format = match self.ranges {
-            _ if self.incarnation > 0 || self.is_trial => FORMAT,
+            _ if self.is_witness => FORMAT,
+            _ if self.incarnation > 0 || self.is_trial => INCARNATION_FORMAT,
             ranges if ranges.has(Family::V6) => IPV6_FORMAT,
             ranges if ranges.is_default() && self.node_name.is_none() => self.format,
             _ => IPV4_FORMAT,
@@ -243,8 +255,20 @@ impl Cluster {
         self.joined.as_ref().map(|joined| &joined.node).or(self.node_name.as_ref())
     }
 
+    /// The name of the machine's first node, or of the witness.
+    pub fn machine_name(&self) -> String {
+        self.own_name().map_or("node-1", String::as_str).to_owned()
+    }
+
+    /// The name of the certificate and key files with which the machine proves who it is.
+    pub fn identity_name(&self) -> String {
+        if self.is_witness { "raftstore".to_owned() } else { self.machine_name() }
+    }
+
+    /// A witness has none.
     pub fn node_names(&self) -> Vec<String> {
         match self.own_name() {
+            _ if self.is_witness => Vec::new(),
             Some(name) => vec![name.clone()],
             None => (1..=self.nodes).map(|number| format!("node-{number}")).collect(),
         }
@@ -252,6 +276,11 @@ impl Cluster {
 
     /// Whether the machine has a part in running the cluster, rather than pods alone.
     pub fn is_server(&self) -> bool {
+        self.has_store() && !self.is_witness
+    }
+
+    /// Whether the machine has a member of the store, as servers and witnesses do.
+    pub fn has_store(&self) -> bool {
         self.joined.as_ref().is_none_or(|joined| joined.members.is_some())
     }
 

@@ -75,7 +75,7 @@ async fn supervise(layout: Layout) -> Result<()> {
             return stop(&layout, &cluster, &facts).await;
         }
         if !cluster.is_trial {
-            running_chores.get_or_insert_with(|| tokio::spawn(chores(layout.clone())));
+            running_chores.get_or_insert_with(|| tokio::spawn(chores(layout.clone(), cluster.is_witness)));
         }
         end_gateways(&layout, &cluster, &facts, |node| gateway::runs_on(&cluster, node)).await;
         let (stage, stages) = watch::channel(None::<Stage>);
@@ -86,14 +86,15 @@ async fn supervise(layout: Layout) -> Result<()> {
         let own = (layout.clone(), cluster.clone(), facts.clone());
         let listener = move || listener::serve(own.0.clone(), own.1.clone(), own.2.clone());
         let listener = tokio::spawn(async move { supervised!("join-listener", listener()).await });
+        let has_pods = !cluster.is_trial && !cluster.is_witness;
         let stop = tokio::select! {
             _ = terminate.recv() => true,
             _ = interrupt.recv() => true,
             () = supervised!("certificates", renewal::keep(&layout, &cluster)), if !cluster.is_trial => false,
             _ = reload.recv() => false,
             () = supervised!("server-list", surveillance::keep(&layout, &cluster)) => false,
-            () = supervised!("firewall", pod_traffic::keep(&layout, &cluster)), if !cluster.is_trial => false,
-            () = supervised!("hang-reports", conditions::report_hangs(&layout, &cluster)), if !cluster.is_trial => false,
+            () = supervised!("firewall", pod_traffic::keep(&layout, &cluster)), if has_pods => false,
+            () = supervised!("hang-reports", conditions::report_hangs(&layout, &cluster)), if has_pods => false,
             () = supervised!("incarnation", incarnation::keep(&layout, &cluster)), if !cluster.is_trial => false,
             () = supervised!("trial-relay", trial_relay::relay(&cluster)), if cluster.is_trial => false,
         };
@@ -139,13 +140,17 @@ async fn show_liveness(layout: Layout) {
 }
 
 /// What does not hang on the plan.
-async fn chores(layout: Layout) {
+async fn chores(layout: Layout, is_witness: bool) {
     let own_log = || async {
         loop {
             next_poll(restarts::LOG_CHECK).await;
             restarts::bound_log(&layout, NAME);
         }
     };
+    if is_witness {
+        tokio::join!(supervised!("disk-space", room::keep(&layout)), supervised!("log-rotation", own_log()));
+        return;
+    }
     tokio::join!(
         supervised!("backups", automatic::keep(&layout)),
         supervised!("disk-space", room::keep(&layout)),

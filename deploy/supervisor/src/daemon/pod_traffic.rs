@@ -91,7 +91,7 @@ async fn report(layout: &Layout, cluster: &Cluster, mut problems: watch::Receive
 
 /// What blocks the traffic of pods on this machine now.
 pub fn problems(cluster: &Cluster) -> Vec<String> {
-    if cluster.is_trial {
+    if cluster.is_trial || cluster.is_witness {
         return Vec::new();
     }
     firewall::problems(cluster).into_iter().chain(forwarding::switched_off(cluster).map(forwarding::problem)).collect()

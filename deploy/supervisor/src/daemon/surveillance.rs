@@ -27,10 +27,23 @@ const SERVERS: &str = "keelson.dev/servers";
 
 /// Never returns.
 pub async fn keep(layout: &Layout, cluster: &Cluster) {
-    if cluster.network == Network::Host {
+    if cluster.is_witness {
+        tokio::join!(stop_when_removed(layout, cluster), follow_address(layout, cluster));
+    } else if cluster.network == Network::Host {
         tokio::join!(follow_cluster(layout, cluster), follow_address(layout, cluster));
     }
     std::future::pending().await
+}
+
+/// A witness learns of its removal when it asks for certificates, which sets the mark.
+async fn stop_when_removed(layout: &Layout, cluster: &Cluster) {
+    loop {
+        next_poll(PERIOD).await;
+        if Mark::Removed.is_set(layout) {
+            tracing::warn!("this witness was removed from the cluster, and stops");
+            keelson(layout, cluster, &["down".as_ref()]).await;
+        }
+    }
 }
 
 async fn follow_cluster(layout: &Layout, cluster: &Cluster) {

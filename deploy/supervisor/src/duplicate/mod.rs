@@ -42,7 +42,7 @@ fn mark(layout: &Layout, reason: &str) -> Error {
 }
 
 fn runs_at(cluster: &Cluster, address: IpAddr) -> String {
-    format!("the node {} runs at {address}, and one of the two is a copy (clone)", cluster.node_names()[0])
+    format!("the node {} runs at {address}, and one of the two is a copy (clone)", cluster.machine_name())
 }
 
 /// Fails on a machine that was found to be a duplicate.
@@ -83,7 +83,7 @@ pub async fn check(layout: &Layout, has_moved: bool) -> Result<()> {
     // A cluster of one machine has nobody whom a copy could deceive.
     let has_others = !cluster.is_alone() || !Contacts::load(layout).workers.is_empty();
     if let Some(lost) = lost.filter(|_| is_other_hardware && has_others && !has_moved) {
-        let node = &cluster.node_names()[0];
+        let node = &cluster.machine_name();
         return Err(mark(
             layout,
             &format!("its files are those of the node {node} at {lost}, which had another machine ID or system UUID"),

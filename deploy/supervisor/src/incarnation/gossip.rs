@@ -77,7 +77,7 @@ pub async fn inquire(layout: &Layout, cluster: &Cluster) {
 
 /// A server asks workers too, since the server that has superseded it may be away just now.
 pub async fn inquire_before_start(layout: &Layout, cluster: &Cluster) {
-    if cluster.is_server() {
+    if cluster.has_store() {
         exchange_with(layout, [servers_to_ask(layout, cluster), Contacts::load(layout).workers].concat()).await;
     }
 }

@@ -104,19 +104,19 @@ pub fn highest_seen(layout: &Layout) -> u64 {
     files::text(&highest_file(layout)).ok().and_then(|text| text.parse().ok()).unwrap_or(0)
 }
 
-/// The incarnation that this machine belongs to. A server has that of its store, and a worker the latest that it has heard of.
+/// The incarnation that this machine belongs to. That is its store's, or on a worker the latest that it has heard of.
 pub fn current(layout: &Layout, cluster: &Cluster) -> Result<u64> {
-    if cluster.is_server() {
+    if cluster.has_store() {
         return Ok(cluster.incarnation);
     }
     let certificate = std::fs::read(layout.pki_file(&cluster.node_names()[0], "crt")).unwrap_or_default();
     Ok(last(&statements(layout)?).max(Component::of_pem(&certificate).map_or(0, |own| own.incarnation)))
 }
 
-/// The incarnation that has superseded this server.
+/// The incarnation that has superseded this server or witness.
 pub fn successor(layout: &Layout, cluster: &Cluster) -> Result<Option<Statement>> {
     let latest = statements(layout)?.last().and_then(Signed::read);
-    Ok(latest.filter(|latest| cluster.is_server() && latest.incarnation > cluster.incarnation))
+    Ok(latest.filter(|latest| cluster.has_store() && latest.incarnation > cluster.incarnation))
 }
 
 /// Before a start. A server would sign itself certificates of an incarnation that has never begun.
@@ -149,7 +149,7 @@ pub fn learn(layout: &Layout, mut heard: Vec<Signed>, hints: &[Server]) -> Resul
     tracing::warn!(incarnation = latest.incarnation, "the cluster was {latest}");
     let former = servers::known(layout);
     let noted = Contacts::change(layout, |contacts| contacts.tell(former.into_iter().chain(contacts.workers.clone())));
-    if !cluster.is_server() {
+    if !cluster.has_store() {
         // Before the statement: once that is kept, nothing would make the worker take this step again.
         let mut servers = latest.servers;
         servers.extend(hints.iter().take(MAX_HINTS).filter(|hint| !servers.contains(hint)).collect::<Vec<_>>());

@@ -71,6 +71,9 @@ pub struct Request {
     pub knows_incarnations: bool,
     #[serde(default)]
     pub returning: Option<Returning>,
+    /// Whether it wants to be a witness. The token must say the same.
+    #[serde(default)]
+    pub is_witness: bool,
 }
 
 /// What a machine says of itself that has been in a cluster.

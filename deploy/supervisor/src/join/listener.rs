@@ -15,12 +15,13 @@ use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 
 use super::line::Request;
-use super::protocol::{ForServer, PROTOCOL, Reply, STATED_VERSION, TIMEOUT, Welcome, receive, send};
+use super::protocol::{ForServer, ForWitness, PROTOCOL, Reply, STATED_VERSION, TIMEOUT, Welcome, receive, send};
 use super::token::{self, Role};
 use super::{pinned, reach, shared};
 use crate::cluster::{self, Cluster, Layout, Member, OfFamily, Server, is_founders_name, servers, url};
 use crate::pki::{Authority, Subject, api_names};
 use crate::store::{self, Access};
+use crate::witness::registry;
 use crate::{api, incarnation, keys, plan};
 
 /// Machines that are spoken with at once.
@@ -31,6 +32,14 @@ const CLOCKS: u64 = 300;
 
 /// Why a machine is sent away, and what its administrator can do.
 type Rejection = (String, String);
+
+/// What a machine gets beyond what every machine gets.
+enum Grant {
+    Worker,
+    Server(ForServer),
+    /// With the ID of its admission.
+    Witness(String, ForWitness),
+}
 
 /// Returns when the last token has ended.
 pub async fn serve(layout: Layout, cluster: Cluster, facts: plan::Facts) {
@@ -77,7 +86,7 @@ async fn converse(stream: TcpStream, (layout, cluster, facts): &(Layout, Cluster
     let response = match check(layout, cluster, &request, peer).await {
         _ if is_of_another_cluster(layout, &request) => Reply::OtherCluster,
         Err((why, what_to_do)) => Reply::Refused { why, what_to_do },
-        Ok(server) => match welcome(layout, cluster, facts, &request, server) {
+        Ok(grant) => match welcome(layout, cluster, facts, &request, grant) {
             Ok(welcome) => Reply::Welcome(Box::new(welcome)),
             Err(error) => Reply::Refused { why: error.to_string(), what_to_do: "try again".to_owned() },
         },
@@ -101,13 +110,8 @@ fn is_of_another_cluster(layout: &Layout, request: &Request) -> bool {
         && named.is_some_and(|named| incarnation::cluster_id(layout).is_ok_and(|own| own != *named))
 }
 
-/// What a server gets beyond what every machine gets; nothing for a worker.
-async fn check(
-    layout: &Layout,
-    cluster: &Cluster,
-    request: &Request,
-    peer: IpAddr,
-) -> Result<Option<ForServer>, Rejection> {
+/// Decides whether the machine may join. A witness that may is entered in the registry.
+async fn check(layout: &Layout, cluster: &Cluster, request: &Request, peer: IpAddr) -> Result<Grant, Rejection> {
     let refuse = |why: String, what_to_do: &str| Err((why, what_to_do.to_owned()));
     // Before anything else: who has no token learns nothing of the cluster.
     let Some(role) = token::role(layout, &request.id, &request.secret) else {
@@ -116,6 +120,10 @@ async fn check(
             "make a new one on a server of the cluster: sudo keelson token create",
         );
     };
+    if request.is_witness != (role == Role::Witness) {
+        let what_to_do = "type the command as `keelson token create` printed it: --witness goes with a witness's token";
+        return refuse(format!("the token is a {role}'s"), what_to_do);
+    }
     may_be_called(&request.node, request.address, peer, &api_names(cluster))?;
     let version = request.version.trim_end_matches(shared::KNOWS_KEYRING);
     if request.protocol != PROTOCOL || !are_neighbours(version, STATED_VERSION) {
@@ -148,6 +156,12 @@ async fn check(
         Err(error) => return refuse(format!("the cluster is not well: {error}"), "see `keelson status` there"),
     };
     let same = nodes.iter().find(|node| node.metadata.name.as_deref() == Some(&request.node));
+    if role == Role::Witness && same.is_some() {
+        return refuse(
+            format!("the cluster has a node {}", request.node),
+            "give the witness a name of its own with --name",
+        );
+    }
     // The store may be from before a server got another address.
     let may_have_moved = |node| role == Role::Server && request.returning.is_some() && !api::is_ready(node);
     if cluster.node_names().contains(&request.node) && Some(request.address) != cluster.address
@@ -160,21 +174,38 @@ async fn check(
     let not_well =
         |error: Error| (format!("the cluster's store is not well: {error}"), "see `keelson status` there".to_owned());
     let members = store::members(layout).await.map_err(not_well)?;
-    let has_member = has_member(layout, cluster, request).await.map_err(not_well)? && role == Role::Server;
+    let of_servers = store::of_servers(members.clone());
+    let admitted = match role {
+        Role::Witness => registry::named(layout, &request.node).await.map_err(not_well)?,
+        Role::Server | Role::Worker => None,
+    };
+    let has_member =
+        has_member(layout, cluster, request).await.map_err(not_well)? && (role == Role::Server || admitted.is_some());
     if let Some(before) = member_before(&members, &request.node, request.address).filter(|_| !has_member) {
+        let was_server = member_before(&of_servers, &request.node, request.address).is_some();
+        let former = if was_server { Role::Server } else { Role::Witness };
         let why = format!(
-            "a machine of this name or address was the server {before}, and the store still counts on its data"
+            "a machine of this name or address was the {former} {before}, and the store still counts on its data"
         );
         return refuse(why, &format!("first type on a server: keelson node remove {}", quoted(before)));
     }
     if let Some(machine) = request.slot.map(|slot| Server { address: peer, slot })
-        && let Some(closed) = reach::closed(machine, reach::ports(machine, role == Role::Server)).await
+        && let Some(closed) = reach::closed(machine, reach::ports(machine, role)).await
     {
         let what_to_do = "open that in this machine's firewall, or name another of its addresses with --node-ip";
         return refuse(format!("the cluster cannot reach this machine, {closed}"), what_to_do);
     }
     if role == Role::Worker {
-        return Ok(None);
+        return Ok(Grant::Worker);
+    }
+    if role == Role::Witness {
+        let machine = Server { address: peer, slot: request.slot.unwrap_or(0) };
+        let admission = match admitted.filter(|_| has_member) {
+            // A new ID would stop a witness that votes, if this join is cut short.
+            Some(witness) => witness.admission,
+            None => registry::admit(layout, &request.node, machine, cluster.incarnation).await.map_err(not_well)?,
+        };
+        return Ok(Grant::Witness(admission, ForWitness { members: of_servers, has_member }));
     }
     let keys = shared::keys(layout).map_err(not_well)?;
     if keys.contains_key(keys::KEYRING) && !request.version.ends_with(shared::KNOWS_KEYRING) {
@@ -182,7 +213,7 @@ async fn check(
         return refuse(why, "install the cluster's version here");
     }
     let (tls_sans, virtual_ip) = (cluster.tls_sans.clone(), cluster.virtual_ip);
-    Ok(Some(ForServer { keys, members, tls_sans, virtual_ip, has_member }))
+    Ok(Grant::Server(ForServer { keys, members: of_servers, tls_sans, virtual_ip, has_member }))
 }
 
 async fn has_member(layout: &Layout, cluster: &Cluster, request: &Request) -> Result<bool> {
@@ -234,10 +265,17 @@ fn welcome(
     cluster: &Cluster,
     facts: &plan::Facts,
     request: &Request,
-    server: Option<ForServer>,
+    grant: Grant,
 ) -> Result<Welcome> {
     let incarnation = if request.knows_incarnations { cluster.incarnation } else { 0 };
-    let subject = Subject { incarnation, ..Subject::of_node(&request.node, request.address) };
+    let node = Subject { incarnation, ..Subject::of_node(&request.node, request.address) };
+    let (subject, server, witness) = match grant {
+        Grant::Worker => (node, None, None),
+        Grant::Server(server) => (node, Some(server), None),
+        Grant::Witness(admission, witness) => {
+            (Subject::of_witness(&admission, request.address, incarnation), None, Some(witness))
+        }
+    };
     let certificate = Authority::ensure(layout)?.sign(&request.signing_request, &subject)?;
     let file = layout.pki_file("ca", "crt");
     let authority = std::fs::read_to_string(&file).map_err(|error| Error::file("read", &file, error))?;
@@ -254,6 +292,7 @@ fn welcome(
         ranges: cluster.ranges,
         networking: cluster.networking.clone(),
         server,
+        witness,
     })
 }
 

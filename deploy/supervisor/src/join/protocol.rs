@@ -53,6 +53,9 @@ pub struct Welcome {
     pub servers: Vec<Server>,
     /// For the token of a server alone.
     pub server: Option<ForServer>,
+    /// For the token of a witness alone.
+    #[serde(default)]
+    pub witness: Option<ForWitness>,
     #[serde(default)]
     pub cluster_id: Option<String>,
     #[serde(default)]
@@ -72,6 +75,14 @@ pub struct ForServer {
     pub virtual_ip: Option<std::net::IpAddr>,
     /// The machine's member is still in the store.
     #[serde(default)]
+    pub has_member: bool,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct ForWitness {
+    /// The servers' members of the store.
+    pub members: Vec<Member>,
+    /// The machine's member is still in the store.
     pub has_member: bool,
 }
 

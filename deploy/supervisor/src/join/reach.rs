@@ -5,17 +5,18 @@ use std::time::Duration;
 
 use tokio::net::TcpStream;
 
+use super::token::Role;
 use crate::cluster::Server;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Those that servers call at a machine. Between servers there are the store's too.
-pub fn ports(machine: Server, between_servers: bool) -> Vec<u16> {
+/// The ports that servers call at a machine of this role.
+pub fn ports(machine: Server, role: Role) -> Vec<u16> {
     let ports = machine.ports();
-    if between_servers {
-        vec![ports.node, ports.api_grpc, ports.store_client, ports.store_peer]
-    } else {
-        vec![ports.node]
+    match role {
+        Role::Server => vec![ports.node, ports.api_grpc, ports.store_client, ports.store_peer],
+        Role::Witness => vec![ports.store_client, ports.store_peer],
+        Role::Worker => vec![ports.node],
     }
 }
 

@@ -19,11 +19,24 @@ pub enum Role {
     Worker,
     /// It gets the cluster's own keys.
     Server,
+    /// It votes in the store and holds its data, and runs nothing else.
+    Witness,
+}
+
+impl Role {
+    /// What is kept of a token's secret. A witness's matches no secret in a release that would give it another role.
+    pub fn hash(self, secret: &str) -> String {
+        if self == Role::Witness { format!("witness:{}", hash(secret)) } else { hash(secret) }
+    }
 }
 
 impl fmt::Display for Role {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.pad(if *self == Role::Worker { "worker" } else { "server" })
+        formatter.pad(match self {
+            Role::Worker => "worker",
+            Role::Server => "server",
+            Role::Witness => "witness",
+        })
     }
 }
 
@@ -70,8 +83,8 @@ pub fn last_end(layout: &Layout) -> Option<Timestamp> {
 
 /// What a machine with this token may become, if the token is valid.
 pub fn role(layout: &Layout, id: &str, secret: &str) -> Option<Role> {
-    let hash = hash(secret);
-    let found = kept(layout).into_iter().find(|(known, kept)| known == id && kept.secret_hash == hash);
+    let found =
+        kept(layout).into_iter().find(|(known, kept)| known == id && kept.secret_hash == kept.role.hash(secret));
     found.map(|(_, kept)| kept.role)
 }
 
@@ -93,5 +106,11 @@ mod tests {
     fn a_token_from_before_there_were_roles_is_a_workers() {
         let kept: Kept = serde_json::from_str(r#"{"secret_hash":"","expires":1}"#).expect("readable");
         assert_eq!(kept.role, Role::Worker);
+    }
+
+    #[test]
+    fn only_a_witnesss_secret_is_kept_in_a_form_that_earlier_releases_cannot_match() {
+        assert_eq!([Role::Worker, Role::Server].map(|role| role.hash("secret")), [hash("secret"), hash("secret")]);
+        assert!(hex::decode(Role::Witness.hash("secret")).is_err());
     }
 }

@@ -73,6 +73,16 @@ pub fn check(binaries: &Path) -> Result<Facts> {
     Ok(facts())
 }
 
+/// Checks for what a witness needs, which is the store's binary alone.
+pub fn check_witness(binaries: &Path) -> Result<Facts> {
+    need_root()?;
+    if !printed(&binary(binaries, "raftstore"), "--help").contains("--witness") {
+        return Err(Error::new(format!("{} has no raftstore that can be a witness", binaries.display()))
+            .hint("install this version's raftstore beside keelson, or say where it is with --binaries"));
+    }
+    Ok(facts())
+}
+
 /// What is so about the machine, without a check.
 pub fn facts() -> Facts {
     Facts {

@@ -24,6 +24,9 @@ const TUNNEL: &str = "keelson-vxlan";
 
 /// Makes what is missing.
 pub async fn ensure(cluster: &Cluster) -> Result<()> {
+    if cluster.is_witness {
+        return Ok(());
+    }
     if cluster.is_trial {
         ensure_namespace(&cluster.trial_namespace())?;
         let loopback_alone = async || {
@@ -59,6 +62,9 @@ pub async fn ensure(cluster: &Cluster) -> Result<()> {
 
 /// Removes every link, route, namespace and table of the cluster's.
 pub async fn remove(cluster: &Cluster) -> Result<()> {
+    if cluster.is_witness {
+        return Ok(());
+    }
     for node in cluster.node_names() {
         let file = namespace_file(&cluster.namespace(&node));
         if file.exists() {

@@ -15,6 +15,12 @@ use crate::files;
 
 const LIFETIME_DAYS: i64 = 365;
 const AUTHORITY_DAYS: i64 = 3650;
+/// The organization in a witness's certificate is this prefix and the ID of its admission.
+const WITNESS_PREFIX: &str = "keelson:witness:";
+/// The common name that members of the store demand of each other.
+const MEMBER: &str = "keelson:raftstore";
+/// The attribute of a subject in which Kubernetes expects a user's UID.
+const UID_OID: [u64; 8] = [1, 3, 6, 1, 4, 1, 57683, 2];
 
 /// Whom a certificate speaks for.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -28,6 +34,17 @@ pub struct Subject {
 }
 
 impl Subject {
+    /// A witness's member of the store. It has no DNS name, and the API does not accept it.
+    pub fn of_witness(admission: &str, address: IpAddr, incarnation: u64) -> Self {
+        Self {
+            common_name: MEMBER.to_owned(),
+            organizations: vec![format!("{WITNESS_PREFIX}{admission}")],
+            dns_names: Vec::new(),
+            addresses: vec![IpAddr::from(Ipv4Addr::LOCALHOST), address],
+            incarnation,
+        }
+    }
+
     /// A node that is a machine of its own.
     pub fn of_node(node: &str, address: IpAddr) -> Self {
         Self {
@@ -38,6 +55,11 @@ impl Subject {
             incarnation: 0,
         }
     }
+}
+
+/// Returns the ID of the admission, if these are the names in a witness's certificate.
+pub fn witness_admission<'a>(common_name: &str, organizations: &'a [String]) -> Option<&'a str> {
+    organizations.first().filter(|_| common_name == MEMBER)?.strip_prefix(WITNESS_PREFIX)
 }
 
 pub struct Authority {
@@ -165,6 +187,10 @@ fn parameters(subject: &Subject) -> Result<CertificateParams, rcgen::Error> {
     let types = [DnType::OrganizationName, DnType::CustomDnType(vec![2, 5, 4, 10])];
     for (kind, organization) in types.into_iter().zip(&subject.organizations) {
         parameters.distinguished_name.push(kind, organization);
+    }
+    if witness_admission(&subject.common_name, &subject.organizations).is_some() {
+        // API servers authenticate nobody by a certificate with an empty UID, even if they know nothing of witnesses.
+        parameters.distinguished_name.push(DnType::CustomDnType(UID_OID.to_vec()), "");
     }
     for name in &subject.dns_names {
         parameters.subject_alt_names.push(SanType::DnsName(name.as_str().try_into()?));

@@ -7,9 +7,16 @@ use super::process::api_address;
 use super::{Facts, ProcessSpec, Stage, metrics_ports};
 use crate::cluster::{Cluster, Layout, Network, Part, Ranges, namespace_file};
 
+/// Nobody reads from a witness, so its cache only has to serve the writes.
+const WITNESS_CACHE_BYTES: u64 = 1 << 20;
+/// With these options, jemalloc trades speed for memory.
+const WITNESS_ALLOCATOR: &str = "narenas:1,tcache:false,dirty_decay_ms:0";
+
 pub fn store(cluster: &Cluster, layout: &Layout, index: u8) -> ProcessSpec {
     let name = &cluster.member_names()[usize::from(index)];
     let joins = cluster.open_store || index >= cluster.founding_members();
+    // On a witness, `keelson` has no other certificate than the member's.
+    let own_client = if cluster.is_witness { ",keelson:raftstore" } else { "" };
     let flags = Flags::new(layout)
         .set("name", name)
         .path("data-dir", layout.store(name))
@@ -28,10 +35,17 @@ pub fn store(cluster: &Cluster, layout: &Layout, index: u8) -> ProcessSpec {
         .ca("trusted-ca-file")
         .certificate("peer-cert-file", "peer-key-file", "raftstore")
         .ca("peer-trusted-ca-file")
-        .set("client-cert-allowed-cn", "keelson:apiserver,keelson:operator")
-        .set("peer-cert-allowed-cn", "keelson:raftstore")
-        .traces(&format!("raftstore-{name}"));
-    flags.process(cluster, &format!("raftstore-{name}"), Stage::Store)
+        .set("client-cert-allowed-cn", format!("keelson:apiserver,keelson:operator{own_client}"))
+        .set("peer-cert-allowed-cn", "keelson:raftstore");
+    let flags = match cluster.is_witness {
+        true => flags.set("witness", true).set("state-cache-bytes", WITNESS_CACHE_BYTES),
+        false => flags.traces(&format!("raftstore-{name}")),
+    };
+    let mut process = flags.process(cluster, &format!("raftstore-{name}"), Stage::Store);
+    if cluster.is_witness {
+        process.inputs.environment.insert("_RJEM_MALLOC_CONF".to_owned(), WITNESS_ALLOCATOR.to_owned());
+    }
+    process
 }
 
 /// The members that a new one finds its cluster by. It counts only where there is no data yet.

@@ -198,4 +198,23 @@ mod tests {
         assert!(!agents[0].arguments.concat().contains("--standard-paths-root"));
         assert!(agents.iter().all(|agent| agent.arguments.last().is_some_and(|flag| flag == "--max-pods=7")));
     }
+
+    #[test]
+    fn a_witness_runs_its_member_alone_and_only_its_settings_have_the_new_format() {
+        let root = tempfile::tempdir().expect("a directory");
+        let stored_format = |cluster: &Cluster| {
+            let layout = Layout::new(root.path());
+            cluster.save(&layout).and_then(|()| Cluster::demand(&layout)).expect("it is stored").format
+        };
+        let mut cluster = Cluster::new(0, Network::Host, 0, 1, "/opt/keelson".into());
+        cluster.joined = Some(Joined { node: "far".into(), api: String::new(), members: Some(Vec::new()) });
+        assert_eq!(stored_format(&cluster), 1);
+        cluster.incarnation = 9;
+        assert_eq!(stored_format(&cluster), 4);
+        cluster.is_witness = true;
+        assert_eq!(stored_format(&cluster), 5);
+        let [member] = &planned(&cluster)[..] else { panic!("a witness has one process") };
+        assert_eq!(member.name, "raftstore-far");
+        assert!(member.arguments.contains(&"--witness=true".to_owned()));
+    }
 }

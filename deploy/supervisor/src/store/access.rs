@@ -16,6 +16,8 @@ use keelson_tls::Bundle;
 use keelson_wire::etcdserverpb::cluster_client::ClusterClient;
 use keelson_wire::etcdserverpb::maintenance_client::MaintenanceClient;
 use keelson_wire::etcdserverpb::{Member, MemberListRequest, StatusRequest, StatusResponse};
+use keelson_wire::raft::IdentifyRequest;
+use keelson_wire::raft::raft_client::RaftClient;
 use tonic::transport::{Channel, ClientTlsConfig, Identity};
 
 use crate::cluster::{self, Cluster, Layout, servers, url};
@@ -23,6 +25,8 @@ use crate::files;
 
 /// Each endpoint is asked so much later than the one before it: the nearest is taken if it is well.
 const STAGGER: Duration = Duration::from_millis(50);
+/// A witness advertises its client URL with this prefix, so that no API server takes the URL for an endpoint.
+const WITNESS_SCHEME: &str = "witness+";
 const CONNECT: Duration = Duration::from_secs(3);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -61,6 +65,11 @@ pub struct Report {
     pub status: Result<StatusResponse>,
 }
 
+/// A member that has not started yet is not known to be a witness.
+pub fn is_witness(member: &Member) -> bool {
+    member.client_ur_ls.iter().any(|url| url.starts_with(WITNESS_SCHEME))
+}
+
 impl Report {
     pub fn url(&self) -> &str {
         self.member.client_ur_ls.first().map_or("", String::as_str)
@@ -74,6 +83,9 @@ impl Report {
 impl Access {
     pub fn new(layout: &Layout, given: Endpoints) -> Result<Self> {
         if given.endpoints.is_empty() {
+            Cluster::load(layout)?
+                .iter()
+                .try_for_each(|cluster| cluster.refuse_witness("manage the store on a server"))?;
             return Self::own(layout);
         }
         let tls = match (&given.cacert, &given.cert, &given.key) {
@@ -85,16 +97,21 @@ impl Access {
         Ok(Self { endpoints: given.endpoints.into_iter().map(whole).collect(), tls, is_given: true })
     }
 
-    /// To the store of this machine's cluster, as the operator.
+    /// To the store of this machine's cluster, as the operator. A witness reaches only its own member.
     pub fn own(layout: &Layout) -> Result<Self> {
         let hint = "name its directory with --root, or the members of a store with --endpoints";
         let cluster = Cluster::demand_or(layout, hint)?;
+        if cluster.is_witness {
+            let tls = Some(Credentials::read(&layout.identity(&cluster.identity_name()))?);
+            return Ok(Self { endpoints: vec![cluster.client_url(0)], tls, is_given: true });
+        }
         let others = servers::known(layout).into_iter().map(|server| url(server.address, server.ports().store_client));
         let endpoints = (0..cluster.members).map(|index| cluster.client_url(index)).chain(others).collect();
         Ok(Self { endpoints, tls: Some(Credentials::read(&layout.identity("operator"))?), is_given: false })
     }
 
     pub async fn connect(&self, url: &str) -> Result<Channel> {
+        let url = url.trim_start_matches(WITNESS_SCHEME);
         let failed = |error: &dyn std::fmt::Display| Error::tried(format!("reach {url}"), error);
         let endpoint = Channel::from_shared(url.to_owned()).map_err(|error| failed(&error))?;
         // So that no call waits for ever at a member that stops on the way.
@@ -221,6 +238,15 @@ impl Access {
         Ok(self.request(url, ask).await?.1)
     }
 
+    /// Whether a member takes part in Raft. This asks its peer port, which is the only one that admits a witness.
+    pub async fn takes_part(&self, member: &Member) -> bool {
+        let asked = async {
+            let channel = self.connect(member.peer_ur_ls.first()?).await.ok()?;
+            RaftClient::new(channel).identify(IdentifyRequest { asker: 0 }).await.ok()
+        };
+        matches!(tokio::time::timeout(RESPONSE_TIMEOUT, asked).await, Ok(Some(response)) if !response.get_ref().is_young)
+    }
+
     /// The endpoint that leads.
     pub async fn leader(&self) -> Result<String> {
         if let Some(leader) = self.reports().await.iter().find(|report| report.leads()) {
@@ -251,6 +277,12 @@ pub fn refused(what: &str, status: &tonic::Status) -> Error {
         Some((_, advice)) => error.hint(*advice),
         None => error,
     }
+}
+
+/// Leaves the witnesses out.
+pub fn of_servers(mut members: Vec<cluster::Member>) -> Vec<cluster::Member> {
+    members.retain(|member| !member.client_url.starts_with(WITNESS_SCHEME));
+    members
 }
 
 /// All members that have been started, as other machines reach them.

@@ -2,11 +2,12 @@
 
 mod access;
 pub mod key;
+pub mod membership;
 pub mod records;
 pub mod room;
 mod sealed;
 mod snapshot;
 
-pub use access::{Access, Endpoints, Report, members, refused};
+pub use access::{Access, Endpoints, Report, is_witness, members, of_servers, refused};
 pub use sealed::SealedKey;
 pub use snapshot::{download, raftstore, snapshot_status};

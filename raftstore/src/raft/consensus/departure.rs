@@ -121,7 +121,7 @@ async fn campaign_to_replace(consensus: &Consensus, vote: Vote, leader: u64) -> 
     let _ = consensus.raft.handle_transfer_leader(handed).await?;
     let mut candidates: Vec<u64> =
         consensus.members().into_iter().filter(|(.., is_learner)| !is_learner).map(|(id, ..)| id).collect();
-    candidates.retain(|id| *id != leader);
+    candidates.retain(|id| *id != leader && !consensus.is_witness(*id));
     let Some(index) = candidates.iter().position(|id| *id == consensus.id()) else { return Ok(()) };
     let mut pause = CAMPAIGN_STAGGER * index as u32;
     for _ in 0..MAX_CAMPAIGNS {
@@ -132,6 +132,10 @@ async fn campaign_to_replace(consensus: &Consensus, vote: Vote, leader: u64) -> 
         consensus.raft.trigger().elect(true).await?;
         // Each candidate waits for a different time, so that a split vote does not repeat.
         pause = CAMPAIGN_STAGGER * (candidates.len() + index) as u32;
+        if !consensus.dialer.allowance().is_zero() {
+            // The next campaign would discard a witness's vote that is still on its way.
+            pause += consensus.settings.election_timeout;
+        }
     }
     Ok(())
 }

@@ -4,9 +4,11 @@ mod departure;
 mod forward;
 mod guards;
 mod stalls;
+mod witness;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use forward::{Delivery, Forwarded, Forwarder};
@@ -90,6 +92,8 @@ pub struct Consensus {
     stream_broken: Arc<Notify>,
     /// Is locked for writing while a snapshot is installed, which holds back appends: see [`guards`].
     pub(super) installing: Arc<tokio::sync::RwLock<()>>,
+    /// See [`witness`].
+    is_witness: AtomicBool,
 }
 
 /// Builds and validates openraft's configuration.
@@ -159,6 +163,7 @@ impl Consensus {
             reads,
             stream_broken: Arc::default(),
             installing: Arc::default(),
+            is_witness: AtomicBool::new(false),
         });
         let (raft, own) = (consensus.raft.clone(), consensus.clone());
         tokio::spawn(async move { supervised!("proposer", proposer::serve(&raft, &mut proposed)).await });
@@ -490,7 +495,7 @@ impl Consensus {
                 let (cluster_id, asker) = (self.cluster_id(), self.settings.id);
                 let request = wire::ReadIndexRequest { cluster_id, asker, vote: self.following.own_vote() };
                 let mut request = tonic::Request::new(request);
-                request.set_timeout(2 * self.settings.election_timeout);
+                request.set_timeout(2 * self.settings.election_timeout + self.dialer.allowance());
                 if let Ok(response) = self.unless_replaced(&leader, client.read_index(request)).await {
                     return Ok(response.into_inner().index);
                 }
@@ -523,7 +528,7 @@ impl Consensus {
         let (index, membership) = asked.await.map_err(|_| NotServed::Refused(Rejection::Stopped))?;
         let followed = self.following.confirmed(claim, membership.membership(), reported);
         let deposed = leadership.wait_for(|now| !now.is_leader || now.term != term);
-        let limit = tokio::time::sleep(self.settings.election_timeout * 3 / 2);
+        let limit = tokio::time::sleep(self.settings.election_timeout * 3 / 2 + self.dialer.allowance());
         tokio::select! {
             biased;
             () = followed => Ok(index),
@@ -601,7 +606,9 @@ impl Consensus {
                 tokio::time::sleep(READY_POLL_INTERVAL).await;
             }
         };
-        tokio::time::timeout(2 * self.settings.election_timeout, ready).await.map_err(|_| Rejection::Timeout)
+        tokio::time::timeout(2 * self.settings.election_timeout + self.dialer.allowance(), ready)
+            .await
+            .map_err(|_| Rejection::Timeout)
     }
 
     /// Transfers the leadership, shuts Raft down, and writes deferred Lease renewals. A member that has failed skips
@@ -609,7 +616,9 @@ impl Consensus {
     pub async fn stop(&self) {
         if self.leadership().is_leader && self.failure().is_none() {
             let voters = self.members().into_iter().filter(|(id, _, learner)| *id != self.settings.id && !learner);
-            for (successor, ..) in voters {
+            let mut voters: Vec<u64> = voters.map(|(id, ..)| id).collect();
+            voters.sort_by_key(|id| self.is_witness(*id));
+            for successor in voters {
                 let handed = tokio::time::timeout(HANDOVER_TIMEOUT, self.move_leader(successor)).await;
                 tracing::info!(to = format!("{successor:x}"), ?handed, "leadership transferred");
                 if !self.leadership().is_leader {
@@ -642,6 +651,7 @@ impl Consensus {
             }
             keelson_process::next_poll(FAILURE_POLL_INTERVAL).await;
             stalls.poll().await;
+            self.poll_witnesses().await;
         }
     }
 

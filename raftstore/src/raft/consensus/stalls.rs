@@ -88,7 +88,8 @@ impl<'a> Monitor<'a> {
         // The check wakes other threads. A single member has no successor, so it skips the check and stays idle.
         let stall = if consensus.log.progress().lone_writes.is_only_member() { None } else { liveness::stall() };
         let stall = stall.filter(|stall| stall.duration >= STALL_THRESHOLD.after(self.handovers + 1));
-        consensus.raft.runtime_config().elect(stall.is_none());
+        let may_campaign = stall.is_none() && !consensus.defers_campaign().await;
+        consensus.raft.runtime_config().elect(may_campaign);
         // A stall must show in two polls in a row: a single one may follow a suspension of the whole process.
         let earlier = std::mem::replace(&mut self.stalled_at, stall.is_some().then(|| consensus.last_log_index()));
         let Some((stall, index)) = stall.zip(earlier) else { return };
@@ -114,6 +115,8 @@ impl Consensus {
         let keeps_up =
             |id: &u64| *id != self.id() && !self.dialer.is_unreachable(*id) && self.matched(*id) >= Some(index);
         let caught_up: Vec<u64> = voters.iter().copied().filter(keeps_up).collect();
-        (caught_up.len() > voters.len() / 2).then(|| caught_up[attempt % caught_up.len()])
+        // A witness would hand the leadership on, possibly back to this member.
+        let candidates: Vec<u64> = caught_up.iter().copied().filter(|id| !self.is_witness(*id)).collect();
+        (caught_up.len() > voters.len() / 2 && !candidates.is_empty()).then(|| candidates[attempt % candidates.len()])
     }
 }

@@ -8,12 +8,13 @@ mod lossless;
 mod mistakes;
 mod stopping;
 mod virtual_ips;
+mod witness;
 mod writers;
 
 use super::World;
 use crate::harness::Scenario;
 
-pub const SCENARIOS: [Scenario<World>; 10] = [
+pub const SCENARIOS: [Scenario<World>; 11] = [
     Scenario::apart("servers-join", mistakes::joining),
     Scenario::apart("servers-hang-move-and-leave", losses::hang_move_and_leave),
     Scenario::apart("clones-stop", clones::stop),
@@ -24,6 +25,7 @@ pub const SCENARIOS: [Scenario<World>; 10] = [
     Scenario::apart("virtual-ips-move", virtual_ips::quick),
     Scenario::apart("virtual-ips-move-by-ndp", virtual_ips::by_ndp),
     Scenario::apart("ipv6-is-added", ipv6::added),
+    Scenario::apart("two-servers-and-a-witness", witness::behind_a_slow_link).slow(),
 ];
 
 pub const LONG: [Scenario<World>; 6] = [
