@@ -11,8 +11,8 @@ use crate::framework::{Context, Entry};
 use crate::network::{endpoints, endpointslice, endpointslicemirroring, servicelb};
 use crate::options::Options;
 use crate::volumes::{
-    attachdetach, ephemeralvolume, localvolume, persistentvolume, storageprotection, volumemove, volumeoperation,
-    volumesnapshot,
+    attachdetach, ephemeralvolume, localvolume, persistentvolume, storageprotection, volumefailover, volumemove,
+    volumeoperation, volumesnapshot,
 };
 use crate::workloads::{
     configrollout, cronjob, daemonset, deployment, disruption, horizontalpodautoscaler, job, replicaset,
@@ -48,6 +48,7 @@ const ENTRIES: &[Entry] = &[
     localvolume::ENTRY,
     volumemove::ENTRY,
     volumeoperation::ENTRY,
+    volumefailover::ENTRY,
     volumesnapshot::ENTRY,
     attachdetach::ENTRY,
     ephemeralvolume::ENTRY,

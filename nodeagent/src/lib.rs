@@ -47,6 +47,7 @@ pub mod server;
 mod shutdown;
 mod sized;
 pub mod spec;
+mod standby;
 pub mod time;
 mod untrusted;
 pub mod usage;

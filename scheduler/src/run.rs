@@ -153,6 +153,7 @@ async fn schedule(
     tokio::select! {
         () = supervised!("scheduler-turns", give_turns(&inbox, &turns.now, &mut next_turn, &mut heard, shutdown)) => {}
         () = supervised!("volume-targets", crate::moves::run(client, &caches, &profiles)) => {}
+        () = supervised!("volume-standbys", crate::moves::standbys::run(client, &caches, &profiles)) => {}
     }
 }
 

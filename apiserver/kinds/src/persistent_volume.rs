@@ -139,9 +139,12 @@ impl Strategy for VolumeStrategy {
     }
 }
 
-/// Returns the old spec with the new path and affinity, if the controllers point a local volume to where its node has sent the data.
+/// Returns the old spec with the new path and affinity, if the controllers point a local volume to where its node has sent the data:
+/// the target of a move, or the standby in a failover.
 fn as_moved(user: &str, volume: &Value, old: &Value) -> Option<Value> {
-    let has_arrived = moves::is_directory_on(volume, moves::State::of_value(old).left_for()?);
+    let before = keelson_standby::Volume::of_value(old);
+    let target = if before.failover.is_some() { before.standby() } else { before.moves.left_for() };
+    let has_arrived = moves::is_directory_on(volume, target?);
     (has_arrived && user == CONTROLLER_MANAGER).then(|| {
         let mut spec = old.sub("spec").clone();
         for field in ["local", "nodeAffinity"] {

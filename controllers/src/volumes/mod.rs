@@ -9,6 +9,8 @@ pub mod localvolume;
 mod origins;
 pub mod persistentvolume;
 pub mod storageprotection;
+mod switch;
+pub mod volumefailover;
 pub mod volumemove;
 pub mod volumeoperation;
 pub mod volumesnapshot;

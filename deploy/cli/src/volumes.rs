@@ -10,6 +10,7 @@ use keelson_objects::storage::backups::{LAST_BACKUP, RESTORING};
 use keelson_objects::storage::directories::NODE;
 use keelson_objects::storage::moves::REQUEST;
 use keelson_objects::storage::sized::{self, Action};
+use keelson_standby::{FAILOVER, Summary};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -40,6 +41,8 @@ pub(crate) struct Claim {
     node: Option<String>,
     used_bytes: Option<u64>,
     last_backup: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    standby: Option<Summary>,
     #[serde(skip)]
     is_volume_known: bool,
 }
@@ -67,6 +70,10 @@ pub(crate) async fn claims(remote: &Remote, namespace: &str) -> Result<Vec<Claim
     let volumes: List = remote.get("/api/v1/persistentvolumes").await.unwrap_or_default();
     let volumes: HashMap<_, _> =
         volumes.items.iter().filter_map(|it| Some((it["spec"]["claimRef"]["uid"].as_str()?, it))).collect();
+    let has_standbys = volumes.values().any(|volume| meta::label(volume, keelson_standby::NODE).is_some());
+    let known: List =
+        if has_standbys { remote.get("/api/v1/nodes").await.unwrap_or_default() } else { List::default() };
+    let find_node = |name: &str| known.items.iter().find(|node| meta::name(node) == name).cloned();
     let text = |value: &Value| value.as_str().map(str::to_owned);
     let mut claims = Vec::new();
     let mut nodes = BTreeSet::new();
@@ -83,6 +90,7 @@ pub(crate) async fn claims(remote: &Remote, namespace: &str) -> Result<Vec<Claim
             node: meta::label(volume, NODE).map(str::to_owned),
             used_bytes: None,
             last_backup: meta::annotation(volume, LAST_BACKUP).map(str::to_owned),
+            standby: Summary::of(volume, find_node, keelson_objects::time::now().as_second()),
             is_volume_known: !volume.is_null(),
         });
     }
@@ -100,6 +108,7 @@ fn status<'a>(claim: &'a Value, volume: &Value) -> &'a str {
     let image = sized::State::of_value(volume);
     match image.operation.map(|operation| operation.action) {
         _ if meta::annotation(volume, RESTORING).is_some() => "Restoring",
+        _ if meta::annotation(volume, FAILOVER).is_some() => "FailingOver",
         Some(Action::RollBack { .. }) => "RollingBack",
         Some(Action::Convert { .. }) => "Converting",
         None if meta::annotation(volume, REQUEST).is_some() => "Moving",
@@ -119,9 +128,20 @@ pub async fn volumes(common: &remote::Options) -> Result<()> {
     let row = |claim: Claim| {
         let [node, used, last_backup] = claim.cells();
         let class = claim.storage_class.unwrap_or(UNKNOWN.to_owned());
-        [claim.namespace, claim.name, claim.status, node, used, claim.requested.unwrap_or_default(), last_backup, class]
+        let standby = claim.standby.map(|it| if it.node.is_some() { it.to_string() } else { "no node".to_owned() });
+        [
+            claim.namespace,
+            claim.name,
+            claim.status,
+            node,
+            used,
+            claim.requested.unwrap_or_default(),
+            last_backup,
+            class,
+            standby.unwrap_or(UNKNOWN.to_owned()),
+        ]
     };
-    let heading = ["NAMESPACE", "CLAIM", "STATUS", "NODE", "USED", "REQUESTED", "LAST BACKUP", "CLASS"];
+    let heading = ["NAMESPACE", "CLAIM", "STATUS", "NODE", "USED", "REQUESTED", "LAST BACKUP", "CLASS", "STANDBY"];
     match common.output {
         Format::Json => output::json(&json!({ "claims": claims })),
         Format::Text => output::lines(output::table(heading, claims.into_iter().map(row))),

@@ -14,9 +14,8 @@ use tokio_util::sync::CancellationToken;
 use crate::context::Context;
 use crate::copiers::{Copier, retry_mounts};
 use crate::pods::dispatcher::Directory;
-use interruption::Interruption;
 
-pub use interruption::Abandoned;
+pub use interruption::{Abandoned, Interruption};
 
 /// Starts a copier with this first argument, which lives until `over` is cancelled. Returns the socket on which it expects its job.
 pub fn start_copier(

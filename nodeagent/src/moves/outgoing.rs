@@ -10,6 +10,7 @@ use keelson_copier::frame;
 use keelson_objects::storage::moves::{Move, REPORT, Report, Stage, State};
 use keelson_process::supervision::caught;
 use keelson_process::{Backoff, BoxError};
+use keelson_standby::primary::{Duty, duty};
 use nodeagent_volumes::moves::{ARGUMENT, Command, Departure, Role};
 use serde_json::json;
 use tokio::net::UnixStream;
@@ -24,6 +25,7 @@ use crate::untrusted::blocking;
 use crate::volume_users::fence_if_unused;
 use crate::volumes::directories::Directories;
 use crate::volumes::provision::Fence;
+use crate::volumes::standbys::group_of;
 
 const MAX_ATTEMPTS: u32 = 4;
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(10));
@@ -32,6 +34,8 @@ const MAX_LIVE_PASSES: u32 = 6;
 /// While the pods go on running, a further pass follows after this time, or after ten times the length of the last.
 const MIN_PASS_INTERVAL: Duration = Duration::from_secs(15);
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
+/// A move to the standby is given up when its updates have failed for this long.
+const MAX_STANDBY_OUTAGE: Duration = Duration::from_secs(20);
 const POLL: Duration = Duration::from_millis(100);
 
 /// What all moves of this node work with.
@@ -100,7 +104,41 @@ impl Transfer {
         }
     }
 
+    /// Reports the stage of the standby's updates for as long as those carry out this move.
+    async fn follow_standby(&self) -> Result<(), String> {
+        let (context, mut failing_since, mut next_report) = (&self.mover.context, None, Instant::now());
+        loop {
+            let group = group_of(&self.mover.volumes, &self.name);
+            // The members leave together, and are reported and switched one by one.
+            let is_handing_over = self.is_stopping() && *self.stage.borrow() == Stage::Ready;
+            let stage = match (duty(&group, &context.node.name), group.first().and_then(|it| it.pair.as_ref())) {
+                (Some(Duty::PrepareHandover | Duty::HandOver), Some(pair)) => {
+                    context.provision.standbys.outgoing.lock().get(&pair.id).cloned()
+                }
+                _ if is_handing_over => Some(Stage::Retrying("its pod's other volumes do not move with it".to_owned())),
+                _ => return Ok(()),
+            };
+            match &stage {
+                Some(Stage::Retrying(why))
+                    if failing_since.get_or_insert(Instant::now()).elapsed() > MAX_STANDBY_OUTAGE =>
+                {
+                    return Err(why.clone());
+                }
+                Some(Stage::Ready) => (failing_since, next_report) = (None, Instant::now()),
+                _ => {}
+            }
+            if let Some(stage) = stage.filter(|_| !is_handing_over && next_report <= Instant::now()) {
+                next_report = Instant::now() + REPORT_INTERVAL;
+                self.stage.send_replace(stage);
+            }
+            sleep(POLL).await;
+        }
+    }
+
     async fn run(&self) {
+        if let Err(why) = self.follow_standby().await {
+            return drop(self.stage.send_replace(Stage::Failed(why)));
+        }
         for attempt in 1.. {
             let outcome = caught("volume-move", self.attempt()).await.unwrap_or_else(|panic| Err(panic.into()));
             let Err(error) = outcome else { return };

@@ -135,6 +135,7 @@ impl Loops {
         });
         let upkeep = async {
             tokio::join!(
+                crate::standby::run(mover.clone()),
                 moves::run(mover),
                 sized::run(sized),
                 supervised!("volume-use", overuse::run(context, &volumes))

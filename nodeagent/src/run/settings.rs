@@ -91,6 +91,7 @@ pub fn describe_node(
         annotations: [
             (FOLDER.to_owned(), directories.folder().display().to_string()),
             (CAPABLE.to_owned(), "true".to_owned()),
+            (keelson_standby::CAPABLE.to_owned(), "true".to_owned()),
             (CONFIRMS.to_owned(), "true".to_owned()),
             (ATTACHED_BY_CONTROLLER.to_owned(), "true".to_owned()),
         ]

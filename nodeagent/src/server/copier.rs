@@ -14,7 +14,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::service::NodeService;
 use crate::context::Context;
 use crate::copiers::PIECE_BYTES;
-use crate::{backups, moves};
+use crate::{backups, moves, standby};
 
 type Pieces = BoxStream<'static, Result<Piece, Status>>;
 
@@ -46,8 +46,12 @@ impl Moves for PeerService {
     async fn receive(&self, request: Request<Streaming<Piece>>) -> Result<Response<Pieces>, Status> {
         let [name, id] = moves::METADATA.map(|key| request.metadata().get(key)?.to_str().ok().map(str::to_owned));
         let (name, id) = name.zip(id).ok_or_else(|| Status::invalid_argument("the call names no move"))?;
-        let volume = moves::authorize(&self.context, &self.caller, &name, &id).await?;
         let over = self.context.process.shutdown.token().child_token();
+        if let Some(id) = id.strip_prefix(standby::ID_PREFIX) {
+            let members = standby::authorize(&self.context, &self.caller, &name, id).await?;
+            return connect(request, standby::start_receiver(&self.context, members, over.clone()).await, over);
+        }
+        let volume = moves::authorize(&self.context, &self.caller, &name, &id).await?;
         connect(request, moves::start_receiver(&self.context, &volume, over.clone()).await, over)
     }
 }

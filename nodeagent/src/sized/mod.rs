@@ -4,6 +4,7 @@
 
 mod plan;
 mod room;
+mod set_aside;
 mod shared;
 mod snapshots;
 mod volumes;

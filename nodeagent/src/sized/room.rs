@@ -112,7 +112,7 @@ impl Watcher {
         if in_pool.is_some() {
             self.make_room(shared, &node, self.is_short(shared, disk), &volumes, &contents).await?;
         }
-        let taken: u64 = volumes.iter().map(|volume| self.length(volume)).sum();
+        let taken = volumes.iter().map(|volume| self.length(volume)).sum::<u64>() + self.usage.standby_bytes;
         let room = obstacle().map_or(Room::Bytes(self.usage.room + self.incoming + taken), Room::Unusable);
         let is_reported = match (reported, &room) {
             (Some(Room::Bytes(reported)), Room::Bytes(now)) => !differ(reported.saturating_sub(taken), now - taken),

@@ -16,8 +16,8 @@ use nodeagent_volumes::sized::snapshots::{ARGUMENT, Facts, Order, Reply, facts};
 use serde_json::json;
 use tokio::sync::Semaphore;
 
-use super::plan;
 use super::shared::Shared;
+use super::{plan, set_aside};
 use crate::backups::start_copier;
 use crate::copiers::STALL_TIMEOUT;
 
@@ -76,6 +76,9 @@ fn is_ready(content: &VolumeSnapshotContent) -> bool {
 
 async fn find_or_take(shared: &Shared, contents: &[VolumeSnapshotContent]) -> Result<Vec<Facts>, BoxError> {
     const MISSING: &str = "the snapshot's data is not on its node";
+    for content in contents {
+        set_aside::if_ordered(shared, content).await?;
+    }
     let find = || {
         let ids = Vec::from_iter(contents.iter().map(|content| content.id().unwrap_or_default().to_owned()));
         shared.on_disk("", move |images, _| {
@@ -112,6 +115,7 @@ pub async fn delete(shared: &Shared, name: &str) -> Result<(), BoxError> {
     let Some(content) = api.find(name).await?.filter(|content| content.metadata.deletion_timestamp.is_some()) else {
         return Ok(());
     };
+    set_aside::if_ordered(shared, &content).await?;
     if let Some(id) = plan::data_to_erase(&content, &shared.own_contents()) {
         shared.on_disk(id, |images, id| images.remove(&Slot::Snapshot(id.to_owned()))).await?;
     }

@@ -7,15 +7,16 @@
 use std::path::{Path, PathBuf};
 
 use k8s_openapi::api::core::v1::PersistentVolume;
-use keelson_client::local_volumes::image_mode;
+use keelson_client::local_volumes::{image_mode, shape};
 use keelson_files::{Durable, Volatile};
 use keelson_objects::storage::directories::{FINALIZER, NODE, PROVISIONER};
 use keelson_objects::storage::moves::State;
 use keelson_objects::storage::{PROVISIONED_BY, VOLUME_PROTECTION, sized};
 use nodeagent_volumes::moves::{Departure, Transit};
 use nodeagent_volumes::sized::{Images, Pool, Slot};
+use nodeagent_volumes::standby::Copies;
 
-use super::{CLAIMS, Failure};
+use super::{CLAIMS, Failure, standbys};
 use crate::untrusted::if_found;
 
 /// The mode of a new volume's directory. A pod may write to it as any user.
@@ -73,6 +74,11 @@ impl Directories {
         Ok(parent.as_deref().map(Transit::new))
     }
 
+    /// Returns false if the volume has left this node, or is failing over.
+    pub(crate) fn may_mount(&self, volume: &PersistentVolume) -> bool {
+        keelson_standby::primary::may_mount(&standbys::state(volume), &self.node)
+    }
+
     /// Mounts the volume if it is an image, and returns whether its data is at its path.
     pub(crate) fn provide(&self, volume: &PersistentVolume) -> std::io::Result<bool> {
         let (images, [name, _]) = (self.images(), identity(volume));
@@ -112,12 +118,17 @@ impl Directories {
         created.and_then(|()| Durable.rename(&fresh, &path)).map_err(Failure::at("make", &path))
     }
 
-    /// Activates the copy that a move has brought here. Returns where the volume has gone, if a later move has taken it away.
+    /// Activates the copy that a move or a failover has chosen. Returns where the volume has gone, if a later one has taken it away.
     pub(crate) fn settle_move(&self, volume: &PersistentVolume) -> std::io::Result<Option<Departure>> {
         let Some(transit) = self.transit(volume)? else { return Ok(None) };
         let ([name, uid], generation) = (identity(volume), State::of(&volume.metadata.annotations).generation());
         if generation > 0 && self.keeps(volume) {
             transit.activate(name, generation)?;
+            if let Some(mut shape) = shape(volume) {
+                let grown = sized::State::of(&volume.metadata.annotations).report.grown;
+                shape.capacity = shape.capacity.max(grown.unwrap_or(0));
+                Copies(&self.images()).activate(&standbys::state(volume), &self.node, shape.image_bytes())?;
+            }
         }
         transit.departure(name, uid, generation)
     }

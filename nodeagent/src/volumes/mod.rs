@@ -17,6 +17,7 @@ pub mod ownership;
 pub mod payload;
 pub(crate) mod provision;
 pub(crate) mod room;
+pub(crate) mod standbys;
 pub mod sub_paths;
 mod tmpfs;
 pub mod tokens;

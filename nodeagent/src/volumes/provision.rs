@@ -15,7 +15,6 @@ use keelson_client::{Client, Patch};
 use keelson_objects::storage::backups::RESTORING;
 use keelson_objects::storage::damage::DATA_IS_GONE;
 use keelson_objects::storage::directories::CREATE;
-use keelson_objects::storage::moves::State;
 use keelson_objects::storage::sized;
 use nodeagent_volumes::sized::{Images, Pool, Reserve};
 use serde_json::json;
@@ -23,6 +22,7 @@ use tokio::sync::{Notify, watch};
 
 use super::directories::Directories;
 use super::room::Reclaimable;
+use super::standbys::Standbys;
 use crate::machine::thresholds::Amount;
 use crate::untrusted::{FILE_SYSTEM_TIMEOUT, blocking_within};
 
@@ -58,6 +58,7 @@ pub struct Provision {
     /// Notified when a volume is found to have left for another node.
     pub departed: Notify,
     pub reclaimable: Reclaimable,
+    pub standbys: Standbys,
     /// The node's eviction threshold for disk space, of which incoming volumes stay clear.
     pub disk_threshold: OnceLock<Amount>,
     fences: parking_lot::Mutex<Vec<Weak<str>>>,
@@ -75,6 +76,10 @@ impl Provision {
         fences.retain(|fence| fence.strong_count() > 0);
         fences.push(Arc::downgrade(&volume));
         Fence { _volume: volume }
+    }
+
+    pub fn is_fenced(&self, name: &str) -> bool {
+        self.fences.lock().iter().filter_map(Weak::upgrade).any(|fenced| *fenced == *name)
     }
 
     /// Updates the known volumes from a list of all volumes of the node: the first list fills the set, and later lists only
@@ -98,7 +103,7 @@ impl Provision {
         if sized::State::of(&volume.metadata.annotations).operation.is_some() {
             return Err(Error::Busy("rolled back or converted"));
         }
-        if self.fences.lock().iter().filter_map(Weak::upgrade).any(|fenced| *fenced == *name) {
+        if self.is_fenced(&name) {
             return Err(Error::Moving);
         }
         let (own, found) = (directories.clone(), volume.clone());
@@ -107,7 +112,7 @@ impl Provision {
             move || own.settle_move(&found).and_then(|_| Ok((own.provide(&found)?, own.settle_move(&found)?)));
         let inspected = blocking_within(&path, FILE_SYSTEM_TIMEOUT, inspect).await.flatten();
         let (exists, departure) = inspected.map_err(|error| Error::Failed(format!("cannot read {path}: {error}")))?;
-        if departure.is_some() || State::of(&volume.metadata.annotations).left_for().is_some() {
+        if departure.is_some() || !directories.may_mount(volume) {
             self.departed.notify_one();
             return Err(Error::Moving);
         }

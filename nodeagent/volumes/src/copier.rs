@@ -14,7 +14,7 @@ use crate::kernel::yielding;
 use crate::link::Link;
 use crate::repository::{self, Snapshot};
 use crate::sized::{Images, Pool, snapshots};
-use crate::{backup, moves, restore};
+use crate::{backup, moves, restore, standby};
 
 /// Returns `None` if the arguments ask for an agent.
 pub fn if_asked() -> Option<ExitCode> {
@@ -24,6 +24,7 @@ pub fn if_asked() -> Option<ExitCode> {
         ARGUMENT => serve,
         moves::ARGUMENT => moves::serve,
         snapshots::ARGUMENT => snapshots::serve,
+        standby::ARGUMENT => standby::serve,
         _ => return None,
     };
     let folder = arguments.next()?.into();

@@ -53,6 +53,11 @@ pub fn prefetch(file: &File, Range { start, end }: Range<u64>) -> io::Result<()>
     Ok(posix_fadvise(file, start.cast_signed(), (end - start).cast_signed(), PosixFadviseAdvice::POSIX_FADV_WILLNEED)?)
 }
 
+/// Drops a file's clean pages from memory.
+pub fn drop_cache(file: &File) -> io::Result<()> {
+    Ok(posix_fadvise(file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED)?)
+}
+
 /// The bytes of a file system.
 #[derive(Clone, Copy)]
 pub struct Disk {

@@ -19,6 +19,7 @@ pub mod moves;
 mod repository;
 mod restore;
 pub mod sized;
+pub mod standby;
 #[cfg(test)]
 mod tests;
 pub mod untrusted;

@@ -7,6 +7,7 @@ use keelson_client::ObjectKey;
 use keelson_client::local_volumes::{node_of, shape};
 use keelson_objects::storage::moves;
 use keelson_objects::storage::sized::{self, Action, Mode};
+use keelson_standby::{PAIR, Pair, annotation};
 
 /// An index by node, so that the evaluation of one node does not read the volumes of the others.
 #[derive(Default)]
@@ -73,7 +74,8 @@ pub(crate) fn image_bytes(volume: &PersistentVolume) -> Option<u64> {
     }
 }
 
-/// A volume that moves takes room on both nodes. One that is only kept takes none, because it gives way to new ones.
+/// A volume also takes room on its standby and on the target of its move.
+/// One that is only kept takes none, because it gives way to new ones.
 fn bytes_by_node(volume: &PersistentVolume) -> Vec<(String, u64)> {
     let phase = volume.status.as_ref().and_then(|status| status.phase.as_deref());
     let policy = volume.spec.as_ref().and_then(|spec| spec.persistent_volume_reclaim_policy.as_deref());
@@ -81,5 +83,7 @@ fn bytes_by_node(volume: &PersistentVolume) -> Vec<(String, u64)> {
     let Some(bytes) = image_bytes(volume).filter(|_| !is_only_kept) else { return Vec::new() };
     let state = moves::State::of(&volume.metadata.annotations);
     let target = state.left_for().or(state.current.as_ref().map(|current| current.to.as_str()));
-    node_of(volume).into_iter().chain(target).map(|node| (node.to_owned(), bytes)).collect()
+    let pair = annotation::<Pair>(&volume.metadata.annotations, PAIR);
+    let standby = pair.as_ref().map(|pair| pair.node.as_str());
+    node_of(volume).into_iter().chain(target).chain(standby).map(|node| (node.to_owned(), bytes)).collect()
 }

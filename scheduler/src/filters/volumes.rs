@@ -118,6 +118,7 @@ fn exclusive_activity(volume: &PersistentVolume) -> Option<&'static str> {
     match sized::State::of(annotations).operation.map(|operation| operation.action) {
         Some(Action::RollBack { .. }) => Some("being rolled back"),
         Some(Action::Convert { .. }) => Some("being converted"),
+        None if annotations.as_ref()?.contains_key(keelson_standby::FAILOVER) => Some("failing over to its standby"),
         None => moves::State::of(annotations).holds_pods().then_some("moving to another node"),
     }
 }

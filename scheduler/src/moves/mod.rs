@@ -2,7 +2,10 @@
 //!
 //! It decides on a snapshot, beside the actor. The room that it finds is not reserved against pods that arrive during the copy.
 
+mod pairs;
 mod plan;
+pub(crate) mod standbys;
+mod successors;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +17,6 @@ use keelson_objects::storage::moves::{self, FAILURE, Failure, MOVE, Move, REQUES
 use keelson_process::BoxError;
 use serde_json::json;
 
-use crate::cluster::{Pod, PodInfo};
 use crate::profile::Profiles;
 use crate::service::Caches;
 use plan::{Group, state};
@@ -68,17 +70,7 @@ async fn decide(
 ) -> Result<(), BoxError> {
     let (mut cluster, waiting) = caches.snapshot(client, profiles);
     let mut group = Group::around(volume, &cluster, &waiting);
-    for pod in &mut group.pods {
-        // The cache drops a pod's constraints once it has a node.
-        let stored = client.dynamic(&Pod::resource(), &pod.key.namespace).get(&pod.key.name).await?;
-        let mut whole: Pod = serde_json::from_str(&stored.to_string())?;
-        whole.spec.node_name = None;
-        let successor = PodInfo::new(Arc::new(whole));
-        *pod = Arc::new(match profiles.get(successor.scheduler_name()) {
-            Some(profile) => successor.under(profile),
-            None => successor,
-        });
-    }
+    successors::read(client, profiles, &mut group).await?;
     plan::anticipate(&mut cluster, requested);
     let to = match group.choose_target(&mut cluster) {
         Ok(to) => to,

@@ -8,6 +8,7 @@ use keelson_client::local_volumes::node_of;
 use keelson_client::storage::{claim_of, volume_name};
 use keelson_objects::storage::moves::{CAPABLE, FOR_DRAIN, State};
 use keelson_objects::storage::sized;
+use keelson_standby::Volume;
 
 use crate::cluster::{ClusterState, NodeInfo, PodInfo, image_bytes};
 use crate::{filters, scores};
@@ -19,7 +20,12 @@ pub fn state(volume: &PersistentVolume) -> State {
     State::of(&volume.metadata.annotations)
 }
 
-/// Local volumes of one node that pods tie together, and those pods. The volume whose move is being decided comes first.
+pub fn standby_state(volume: &PersistentVolume) -> Volume {
+    let metadata = &volume.metadata;
+    Volume::new(metadata.name.as_deref(), metadata.uid.as_deref(), node_of(volume), &metadata.annotations)
+}
+
+/// Local volumes of one node that pods or a standby tie together, and those pods. The volume whose move is being decided comes first.
 pub struct Group {
     pub volumes: Vec<Arc<PersistentVolume>>,
     pub pods: Vec<Arc<PodInfo>>,
@@ -55,13 +61,14 @@ impl Group {
     pub fn around(volume: &Arc<PersistentVolume>, cluster: &ClusterState, waiting: &[Arc<PodInfo>]) -> Group {
         let source = node_of(volume).and_then(|name| cluster.node(name));
         let mut others = Vec::from_iter(source.iter().flat_map(|node| node.pods.values()).chain(waiting));
-        let mut group = Group { volumes: vec![volume.clone()], pods: Vec::new(), is_in_use: false };
+        let mut group = Group { volumes: Vec::new(), pods: Vec::new(), is_in_use: false };
+        group.add(volume, cluster);
         while let Some(index) = others.iter().position(|pod| volumes_of(pod, cluster).any(|(used, _)| group.has(used)))
         {
             let pod = others.swap_remove(index);
             for (used, is_ephemeral) in volumes_of(pod, cluster) {
                 if !is_ephemeral && node_of(used) == node_of(volume) && !group.has(used) {
-                    group.volumes.push(used.clone());
+                    group.add(used, cluster);
                 }
             }
             group.is_in_use |= pod.node_name().is_some();
@@ -70,18 +77,45 @@ impl Group {
         group
     }
 
+    /// Adds a volume and the other members of its pair, which stay together also while they have no pod.
+    fn add(&mut self, volume: &Arc<PersistentVolume>, cluster: &ClusterState) {
+        self.volumes.push(volume.clone());
+        for member in standby_state(volume).members().iter().filter_map(|name| cluster.storage.volume(name)) {
+            if node_of(member) == node_of(volume) && !self.has(member) {
+                self.volumes.push(member.clone());
+            }
+        }
+    }
+
     fn has(&self, volume: &PersistentVolume) -> bool {
         self.volumes.iter().any(|member| member.metadata.name == volume.metadata.name)
     }
 
     /// Returns the best node for the group, or why there is none. It changes `cluster` on the way.
     pub fn choose_target(&self, cluster: &mut ClusterState) -> Result<String, String> {
-        let source = self.check_source(cluster)?;
+        let source = self.check_source(cluster, CAPABLE)?;
         let chosen_before = self.volumes.iter().find_map(|volume| state(volume).current).map(|current| current.to);
         let fixed = state(&self.volumes[0]).requested_node().map(str::to_owned).or(chosen_before);
         if fixed.as_deref() == Some(source) {
             return Err(format!("it is on {source} already"));
         }
+        self.choose(cluster, source, fixed, CAPABLE)
+    }
+
+    /// Returns the node for the group's standby, which is one that the group could move to. It changes `cluster` on the way.
+    pub fn choose_standby(&self, cluster: &mut ClusterState) -> Result<String, String> {
+        let source = self.check_source(cluster, keelson_standby::CAPABLE)?;
+        self.choose(cluster, source, None, keelson_standby::CAPABLE)
+    }
+
+    /// `capability` is the annotation that the node must have.
+    fn choose(
+        &self,
+        cluster: &mut ClusterState,
+        source: &str,
+        fixed: Option<String>,
+        capability: &str,
+    ) -> Result<String, String> {
         // Pods that do not run lose nothing by a move, so the user's choice stands. Without any pod, one that asks for nothing stands in.
         let stand_in = [Arc::new(PodInfo::new(Arc::default()))];
         let pods = match (&fixed, self.pods.is_empty()) {
@@ -101,10 +135,12 @@ impl Group {
         }
         let scores = scores::score(cluster, pods.first().unwrap_or(&stand_in[0]), &candidates);
         let mut ranked = Vec::from_iter(scores.into_iter().zip(candidates.iter().map(|node| node.name().to_owned())));
-        ranked.sort_by_key(|(score, _)| -score);
+        // The standby comes first, because it lacks only the latest changes.
+        let standby = self.volumes.iter().find_map(|volume| standby_state(volume).pair).map(|pair| pair.node);
+        ranked.sort_by_key(|(score, node)| (Some(node) != standby.as_ref(), -score));
         let mut objections = Vec::new();
         for (_, node) in ranked {
-            match objection(cluster, pods, needed_room, &node) {
+            match objection(cluster, pods, needed_room, &node, capability) {
                 None => return Ok(node),
                 Some(why) if objections.len() < MAX_NAMED_NODES => objections.push(format!("{node} {why}")),
                 Some(_) => {}
@@ -114,7 +150,7 @@ impl Group {
     }
 
     /// Returns the name of the group's node, or why the group cannot leave it.
-    fn check_source(&self, cluster: &ClusterState) -> Result<&str, String> {
+    fn check_source(&self, cluster: &ClusterState, capability: &str) -> Result<&str, String> {
         let volume = &self.volumes[0];
         let name = node_of(volume).ok_or("only the volumes of the built-in provisioners move")?;
         let node = cluster
@@ -132,7 +168,7 @@ impl Group {
             Err("it is being deleted, or shares a pod with a volume that is".to_owned())
         } else if self.volumes.iter().any(|member| sized::State::of(&member.metadata.annotations).operation.is_some()) {
             Err("it is being rolled back or converted, or shares a pod with a volume that is".to_owned())
-        } else if !is_capable(node) {
+        } else if !is_capable(node, capability) {
             Err(format!("its node {name} runs an earlier release"))
         } else if !is_ready(node) && state(volume).request.as_deref() == Some(FOR_DRAIN) {
             Err(format!("its node {name} is not Ready"))
@@ -151,24 +187,31 @@ impl Group {
     /// Takes the pods off their node, and lets the group's volumes and the pods' ephemeral ones be reached from any node.
     /// Those volumes then take no room, so a member that is moving already does not count twice on its target.
     fn detach(&self, cluster: &mut ClusterState) {
+        let mut freed = self.volumes.clone();
         for pod in &self.pods {
             cluster.remove_pod(&pod.key);
-            let freed = volumes_of(pod, cluster).filter(|(volume, is_ephemeral)| *is_ephemeral || self.has(volume));
-            for mut volume in Vec::from_iter(freed.map(|(volume, _)| PersistentVolume::clone(volume))) {
-                volume.metadata.annotations = None;
-                volume.spec.get_or_insert_default().node_affinity = None;
-                cluster.storage.set_volume(&volume.metadata.name.clone().unwrap_or_default(), Some(Arc::new(volume)));
-            }
+            freed.extend(volumes_of(pod, cluster).filter(|(_, is_ephemeral)| *is_ephemeral).map(|it| it.0.clone()));
+        }
+        for mut volume in freed.into_iter().map(Arc::unwrap_or_clone) {
+            volume.metadata.annotations = None;
+            volume.spec.get_or_insert_default().node_affinity = None;
+            cluster.storage.set_volume(&volume.metadata.name.clone().unwrap_or_default(), Some(Arc::new(volume)));
         }
     }
 }
 
 /// Returns why a node cannot take a volume together with all of these pods, as words that follow its name.
-fn objection(cluster: &mut ClusterState, pods: &[Arc<PodInfo>], needed_room: u64, name: &str) -> Option<String> {
+fn objection(
+    cluster: &mut ClusterState,
+    pods: &[Arc<PodInfo>],
+    needed_room: u64,
+    name: &str,
+    capability: &str,
+) -> Option<String> {
     let Some(node) = cluster.node(name).and_then(|node| node.node.as_deref()).filter(|node| is_ready(node)) else {
         return Some("is not Ready".to_owned());
     };
-    if !is_capable(node) {
+    if !is_capable(node, capability) {
         return Some("runs an earlier release".to_owned());
     }
     if needed_room > 0
@@ -186,11 +229,11 @@ fn objection(cluster: &mut ClusterState, pods: &[Arc<PodInfo>], needed_room: u64
     objection
 }
 
-fn is_capable(node: &Node) -> bool {
-    node.metadata.annotations.as_ref().is_some_and(|annotations| annotations.contains_key(CAPABLE))
+fn is_capable(node: &Node, capability: &str) -> bool {
+    node.metadata.annotations.as_ref().is_some_and(|annotations| annotations.contains_key(capability))
 }
 
-fn is_ready(node: &Node) -> bool {
+pub fn is_ready(node: &Node) -> bool {
     let mut conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());
     conditions.any(|condition| condition.type_ == "Ready" && condition.status == "True")
 }
@@ -277,6 +320,18 @@ mod tests {
         ] {
             let (_, target) = choose(json!({"x": image(REQUEST, "*"), "y": other}), &[&["x", "y"]]);
             assert!(target.is_err_and(|error| error.contains(why)), "{why}");
+        }
+    }
+
+    #[test]
+    fn a_standby_takes_room_and_is_the_first_choice_of_its_own_volume() {
+        let image = |name: &str, standby: &str| {
+            let pair = json!({"id": "1", "node": standby, "members": [name]}).to_string();
+            json!({PROVISIONED_BY: directories::PROVISIONER, keelson_standby::PAIR: pair})
+        };
+        for [standby, other] in [["b", "c"], ["c", "b"]] {
+            assert_eq!(choose(json!({"x": image("x", standby)}), &[]).1, Ok(standby.to_owned()));
+            assert_eq!(choose(json!({"x": image("x", "gone"), "y": image("y", standby)}), &[]).1, Ok(other.to_owned()));
         }
     }
 

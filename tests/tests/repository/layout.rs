@@ -70,7 +70,7 @@ fn a_component_depends_on_crates_under_proto_and_on_no_other_component() {
 #[test]
 fn the_crates_under_proto_are_layered() {
     let dependencies = dependencies();
-    let allowed: [(&str, &[&str]); 16] = [
+    let allowed: [(&str, &[&str]); 17] = [
         ("keelson-claims", &[]),
         ("keelson-copier", &["keelson-objects"]),
         ("keelson-files", &[]),
@@ -80,10 +80,11 @@ fn the_crates_under_proto_are_layered() {
         ("keelson-nftables", &["keelson-files"]),
         ("keelson-wire", &[]),
         ("keelson-objects", &["keelson-formats"]),
+        ("keelson-standby", &["keelson-formats", "keelson-objects"]),
         ("keelson-tls", &[]),
         ("keelson-process", &["keelson-files", "keelson-formats", "keelson-tls"]),
         // It is built for macOS and Windows too, which the other crates do not serve.
-        ("keelson-cli", &["keelson-formats", "keelson-objects", "keelson-tls"]),
+        ("keelson-cli", &["keelson-formats", "keelson-objects", "keelson-standby", "keelson-tls"]),
         ("keelson-questions", &[]),
         (
             "keelson-client",

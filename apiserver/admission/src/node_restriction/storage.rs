@@ -1,5 +1,5 @@
 //! What an agent may write about storage: how far a claim's expansion has come, and that a volume's directory is there, is gone,
-//! must make room, or how far its move has come. It also reports on its images and their snapshots.
+//! must make room, or how far its move has come. It also reports on its images, their snapshots, and its standby copies.
 
 use keelson_objects::meta;
 use keelson_objects::storage::kept::KEEP_DELETED;
@@ -40,6 +40,14 @@ pub(super) fn check_volume(volume: &Value, old: &Value, node: &str) -> Result<()
         let report = meta::annotation(volume, key);
         report != meta::annotation(old, key) && only_annotates(volume, old, key, report)
     };
+    if meta::label(old, directories::NODE).is_some_and(|primary| primary != node) {
+        let report = keelson_standby::REPORT;
+        let is_standby = meta::label(old, keelson_standby::NODE) == Some(node);
+        if is_standby && only_annotates(volume, old, report, meta::annotation(volume, report)) {
+            return Ok(());
+        }
+        return Err(format!("node {node:?} can only set {report:?} of another node's volume, and only as its standby"));
+    }
     let is_released = old.sub("status").text("phase") == "Released";
     if only_finalizes(volume, old, finalizer)
         || only_annotates(volume, old, annotation, Some("false"))
@@ -104,6 +112,20 @@ mod tests {
         let mut object = object.clone();
         keelson_objects::patch::merge_patch(&mut object, patch);
         object
+    }
+
+    #[test]
+    fn a_standby_only_reports_and_no_other_node_does_that_for_it() {
+        let old = json!({"metadata": {"labels": {directories::NODE: "a", keelson_standby::NODE: "b"}}});
+        let allows = |node, metadata| check_volume(&patched(&old, &json!({"metadata": metadata})), &old, node).is_ok();
+        for key in keelson_standby::ANNOTATIONS {
+            let allowed = ["a", "b", "c"].map(|node| allows(node, json!({"annotations": {key: "{}"}})));
+            assert_eq!(allowed, [false, key == keelson_standby::REPORT, false], "{key}");
+        }
+        for key in [directories::CREATE, moves::REPORT, sized::REPORT] {
+            assert!(!allows("b", json!({"annotations": {key: "false"}})), "{key}");
+        }
+        assert!(!allows("b", json!({"labels": {directories::NODE: "b"}})));
     }
 
     #[test]

@@ -12,6 +12,7 @@ mod nodes;
 mod pods;
 mod quorum;
 mod references;
+mod standbys;
 mod webhooks;
 mod workloads;
 mod world;

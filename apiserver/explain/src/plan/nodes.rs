@@ -2,9 +2,9 @@
 
 use std::collections::{HashMap, HashSet};
 
-use keelson_objects::meta;
 use keelson_objects::status::StatusError;
 use keelson_objects::storage::moves;
+use keelson_objects::{fencing, meta};
 use keelson_questions::controllers::Question;
 use serde_json::{Value, json};
 
@@ -218,6 +218,10 @@ pub fn lose(world: &mut World, mut node: Value) -> Result<(), StatusError> {
             continue;
         }
         match stay {
+            _ if condition(pod, fencing::CONDITION).is_some_and(|it| it.text("status") == "True") => {
+                world.end_pod(pod, End::Deleted, "it is down at once, and deleted when its node's lease has expired");
+                report_scratch(world, pod);
+            }
             Some(seconds) => {
                 world.end_pod(
                     pod,
@@ -244,6 +248,9 @@ pub fn report_losses(world: &mut World, node: &Value) {
     let mut volumes = world.view.entries(VOLUMES, "");
     volumes.retain(|volume| mentions(volume, name) || (!host.is_empty() && mentions(volume, host)));
     for volume in parsed(&volumes) {
+        if super::standbys::report_loss(world, &volume, name) {
+            continue;
+        }
         let [term] = volume.at(&["spec", "nodeAffinity", "required"]).items("nodeSelectorTerms") else { continue };
         let mut requirements = term.items("matchExpressions").iter().chain(term.items("matchFields"));
         if requirements

@@ -34,6 +34,7 @@ mod rejection;
 mod routes;
 mod sources;
 mod stale;
+mod standbys;
 mod storage;
 mod store;
 mod terminating;

@@ -146,6 +146,8 @@ pub fn within(inquiry: &Inquiry, namespace: &str) -> Finding {
         let claim = event.sub("involvedObject");
         inquiry.get(CLAIMS, claim.text("namespace"), claim.text("name")).found().iter().for_each(&mut follow);
     }
+    let with_standby = inquiry.mentioning(CLAIMS, namespace, &[keelson_standby::REQUEST]);
+    parsed(&with_standby).take(MAX_CUSTOM_OBJECTS).for_each(|claim| follow(&claim));
     let mut pods = inquiry.entries(PODS, namespace);
     let all_pods = pods.len();
     pods.retain(|pod| is_suspect(pod) || inquiry.sources.may_know_of(pod));

@@ -26,7 +26,8 @@ pub fn claim(inquiry: &Inquiry, claim: &Value) -> Finding {
     let (class, volume) = (spec.text("storageClassName"), spec.text("volumeName"));
     if phase(claim) == "Bound" {
         let passed_over = || inquiry.is_direct.then(|| passed_over(inquiry, claim))?;
-        return Finding::new("is bound", lost_data(inquiry, claim, volume).or_else(passed_over));
+        let finding = Finding::new("is bound", lost_data(inquiry, claim, volume).or_else(passed_over));
+        return super::standbys::of_claim(inquiry, claim, finding);
     }
     let state = format!("is {}", phase(claim));
     if !volume.is_empty() && (phase(claim) == "Lost" || matches!(inquiry.get(VOLUMES, "", volume), Lookup::Missing)) {

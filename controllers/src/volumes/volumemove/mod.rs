@@ -10,16 +10,16 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use keelson_client::events::EventRecorder;
 use keelson_client::informer::Informer;
-use keelson_client::local_volumes::{affinity, annotate, image_mode, node_of, path_on};
+use keelson_client::local_volumes::{annotate, node_of};
 use keelson_client::storage::claim_of;
 use keelson_client::workqueue::WorkQueue;
 use keelson_client::{Cached as _, Client, DeleteOptions, ObjectKey, Patch, reference};
-use keelson_objects::storage::directories::{CREATE, NODE};
-use keelson_objects::storage::moves::{self, ARRIVAL, Arrival, Failure, MOVE, REQUEST, State};
+use keelson_objects::storage::moves::{self, Arrival, Failure, MOVE, REQUEST, State};
 use serde_json::json;
 
 use super::evictions::{self, is_bound};
 use super::origins::is_being_cloned;
+use super::switch;
 use super::writes::REPEAT_EVENT;
 use crate::framework::{Context, Entry, Error, Reconciler, entry, follow};
 use crate::objects::storage::{CLAIM, claims_of_pod};
@@ -105,18 +105,10 @@ impl Mover {
 
     /// Points the volume to the node `to`. Returns false if the cluster has no such node.
     async fn switch(&self, volume: &PersistentVolume, to: &str, arrival: Arrival) -> Result<bool, Error> {
-        let (name, image) = (meta::name(&volume.metadata), image_mode(volume));
-        let Some((path, node)) = self.nodes.get("", to).and_then(|node| Some((path_on(&node, name, image)?, node)))
-        else {
+        let Some(patch) = self.nodes.get("", to).and_then(|node| switch::patch(volume, &node, arrival)) else {
             return Ok(false);
         };
-        let mut annotations = moves::ended(None);
-        annotations[ARRIVAL] = json!(arrival);
-        annotations[CREATE] = "false".into();
-        let mut patch = moves::patch(volume.metadata.resource_version.as_deref(), annotations);
-        patch["metadata"]["labels"] = json!({NODE: to});
-        patch["spec"] = json!({"local": {"path": path}, "nodeAffinity": affinity(&node)});
-        self.client.all::<PersistentVolume>().patch(name, &Patch::Merge(patch)).await?;
+        self.client.all::<PersistentVolume>().patch(meta::name(&volume.metadata), &Patch::Merge(patch)).await?;
         Ok(true)
     }
 }
@@ -126,6 +118,10 @@ impl Reconciler for Mover {
 
     async fn reconcile(&self, key: &ObjectKey) -> Result<Option<Duration>, Error> {
         let Some(volume) = self.volumes.get_key(key) else { return Ok(None) };
+        // A failover either ends the move, or is abandoned and lets it go on.
+        if switch::state(&volume).failover.is_some() {
+            return Ok(None);
+        }
         let Some(situation) = self.situation(&volume) else { return Ok(None) };
         let (now, from) = (Timestamp::now().as_second(), &situation.volume.node);
         let subject = claim_of(&volume).filter(|_| is_bound(&volume)).cloned().unwrap_or_else(|| reference(&*volume));

@@ -2,6 +2,7 @@
 
 mod claims;
 mod convert;
+mod failover;
 mod move_claim;
 pub mod moves;
 mod operation;
@@ -9,6 +10,8 @@ mod requests;
 mod rollback;
 pub mod room;
 pub mod snapshot;
+#[allow(dead_code)]
+pub mod standbys;
 
 use clap::Subcommand;
 use keelson_cli::Result;
@@ -25,12 +28,15 @@ pub enum Action {
     Rollback(rollback::Options),
     /// Turn a claim's directory into a volume of the class sized. Its pods stop during the copy. Type it on a server
     Convert(convert::Options),
+    /// Switch a claim whose node is down to its standby copy, which lacks the latest writes. Type it on a server
+    Failover(failover::Options),
 }
 
 pub async fn act(layout: &Layout, action: Action) -> Result<()> {
     let client = api::client(layout)?;
     match action {
         Action::Move(options) => move_claim::command(&client, &options).await,
+        Action::Failover(options) => failover::command(&client, &options).await,
         Action::Snapshot(options) => snapshot::command(&client, &options).await,
         Action::Rollback(options) => rollback::command(&client, &options).await,
         Action::Convert(options) => convert::command(layout, &client, &options).await,

@@ -5,12 +5,12 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use keelson_cli::output::size;
 use keelson_cli::{Error, Result, in_time, retry};
-use keelson_client::Client;
 use keelson_client::local_volumes::shape;
+use keelson_client::{Client, ListOptions};
 use keelson_objects::storage::sized::{Room, Shape};
 
 use super::moves::volumes_on;
-use super::requests::{POLL, TIMEOUT};
+use super::requests::{POLL, TIMEOUT, retried};
 
 /// An agent that has just started takes a moment to report its room.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -23,7 +23,10 @@ pub async fn require(client: &Client, node: &str, volume: &str, image: Shape, re
         Room::of(&found.metadata.annotations).ok_or_else(|| unfit("its agent is starting or of an earlier release"))
     };
     let room = retry(REPORT_TIMEOUT, POLL, read_room).await?;
-    check(room, &volumes_on(client, node).await?, volume, image).map_err(|why| unfit(&why))
+    let standbys = ListOptions::labels(format!("{}={node}", keelson_standby::NODE));
+    let mut present = retried("list the volumes", async || client.all().list(&standbys).await).await?.items;
+    present.extend(volumes_on(client, node).await?);
+    check(room, &present, volume, image).map_err(|why| unfit(&why))
 }
 
 fn check(room: Room, present: &[PersistentVolume], name: &str, image: Shape) -> Result<(), String> {

@@ -4,7 +4,7 @@
 //! costs nothing. When the pods have ended, a last pass follows, and then the receiver builds the tree from those files. It never compares
 //! or deletes trees. What it has is known only to the sender's memory, so an interrupted copy starts over.
 
-mod protocol;
+pub(crate) mod protocol;
 mod receiver;
 mod sender;
 #[cfg(test)]

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use keelson_copier::frame;
-use nix::fcntl::{FcntlArg, OFlag, PosixFadviseAdvice, fcntl, posix_fadvise};
+use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use prost::Message as _;
 
 use super::protocol::{Checksummer, IMAGE, Message, Reply};
@@ -253,7 +253,7 @@ impl<'a> Sender<'a> {
             }
         }
         // Sharing a range has to drop its cached pages, and the volume's writes would wait for that.
-        Ok(posix_fadvise(image, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED)?)
+        kernel::drop_cache(image)
     }
 
     /// Makes the receiver's file equal to the first `size` bytes of this one. Holes are neither read nor filled.

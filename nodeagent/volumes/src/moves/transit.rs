@@ -81,6 +81,16 @@ impl Transit {
         Durable.rename(&self.folder.join(name), &self.path(&format!("left@{name}@{generation}@{uid}@{to}")))
     }
 
+    /// Records where a volume has gone whose directory is kept elsewhere. It has no effect until that directory has lost its name.
+    pub(crate) fn note_departure(
+        &self,
+        name: &str,
+        uid: &str,
+        Departure { generation, to }: &Departure,
+    ) -> io::Result<()> {
+        Durable.create_directory(&self.path(&format!("left@{name}@{generation}@{uid}@{to}")), 0o700)
+    }
+
     /// Returns where the PersistentVolume with this UID has gone since it had the generation `known`, unless it has a directory here.
     pub fn departure(&self, name: &str, uid: &str, known: u64) -> io::Result<Option<Departure>> {
         if self.folder.join(name).try_exists()? {

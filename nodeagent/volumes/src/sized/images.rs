@@ -31,6 +31,8 @@ pub enum Slot {
     Snapshot(String),
     /// The copy of a directory volume, until the cluster has committed its conversion.
     Converted(String),
+    /// The copy of a volume of another node.
+    Standby(String),
 }
 
 #[derive(Clone, Debug)]
@@ -40,11 +42,12 @@ pub struct Images {
 
 impl Images {
     /// Returns `None` if the node has no pool, or no file can have the name.
-    fn directory(&self, slot: &Slot) -> io::Result<Option<PathBuf>> {
+    pub(crate) fn directory(&self, slot: &Slot) -> io::Result<Option<PathBuf>> {
         let (parent, name) = match slot {
             Slot::Volume(name) => ("", name),
             Slot::Snapshot(id) => (SNAPSHOTS, id),
             Slot::Converted(name) => (CONVERTED, name),
+            Slot::Standby(name) => (pool::STANDBYS, name),
         };
         let Ok(name) = plain_name(name.as_ref()) else { return Ok(None) };
         Ok(self.pool.root()?.map(|root| root.join(parent).join(name)))
@@ -60,7 +63,7 @@ impl Images {
 
     /// Opens an image that must exist, and have this mode.
     pub(super) fn open(&self, slot: &Slot, mode: Mode) -> io::Result<File> {
-        let (Slot::Volume(name) | Slot::Snapshot(name) | Slot::Converted(name)) = slot;
+        let (Slot::Volume(name) | Slot::Snapshot(name) | Slot::Converted(name) | Slot::Standby(name)) = slot;
         match self.find(slot)? {
             Some((image, found)) if found == mode => Ok(image),
             Some((_, found)) => Err(io::Error::other(format!("{name} has the volumeMode {found:?}, and not {mode:?}"))),
@@ -187,6 +190,15 @@ impl Images {
         // Both fail if the pool has shut down, which can be mounted again only when its volumes are detached.
         let (_lock, image) = (self.lock(name), self.find(&Slot::Volume(name.to_owned())).ok().flatten());
         self.attachment(name).detach(image.as_ref().map(|(image, _)| image))
+    }
+
+    /// Removes a volume's path and renames its directory, so that it cannot be attached again. No pod may have the volume.
+    pub(crate) fn detach_to(&self, name: &str, target: &Path) -> io::Result<()> {
+        let _lock = self.lock(name)?;
+        let (image, _) = self.find(&Slot::Volume(name.to_owned()))?.ok_or(io::ErrorKind::NotFound)?;
+        self.attachment(name).detach(Some(&image))?;
+        pool::sync(&image)?;
+        Durable.rename(&self.pool.create()?.join(name), target)
     }
 
     /// Grows a volume that is attached, also while pods use it.

@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
 use keelson_objects::storage::sized::Mode;
+use parking_lot::Mutex;
 
 use super::attachment::Attachment;
 use super::extents::{self, Extent};
@@ -35,6 +36,8 @@ pub struct Mirror {
     pub image: File,
     /// It has no name, unless it becomes a snapshot.
     pub copy: File,
+    /// The ranges in which the copy has changed, sorted and merged, if they are tracked.
+    changes: Option<Mutex<Vec<Range<u64>>>>,
 }
 
 impl Mirror {
@@ -43,7 +46,8 @@ impl Mirror {
         let found = images.find(&Slot::Volume(name.to_owned()))?;
         let (image, mode) = found.ok_or_else(|| io::Error::other(format!("{name} has no image on this node")))?;
         let (pool, copy) = (images.pool.clone(), pool::draft(&images.pool.create()?)?);
-        let (mirror, mut own) = (Mirror { pool, attachment: images.attachment(name), mode, image, copy }, 0);
+        let (mirror, mut own) =
+            (Mirror { pool, attachment: images.attachment(name), mode, image, copy, changes: None }, 0);
         mirror.flush()?;
         for window in mirror.windows()? {
             let unshared = extents::written(&mirror.image, window)?.into_iter().filter(|extent| !extent.is_shared);
@@ -51,6 +55,28 @@ impl Mirror {
         }
         let _room = mirror.pool.make_room(own)?;
         mirror.catch_up().map(|_| mirror)
+    }
+
+    /// Makes the rounds from now on note where they change the copy.
+    pub fn tracking(self) -> Mirror {
+        Mirror { changes: Some(Mutex::default()), ..self }
+    }
+
+    pub fn note_changes(&self, ranges: impl Iterator<Item = Range<u64>>) {
+        let Some(mut changes) = self.changes.as_ref().map(Mutex::lock) else { return };
+        changes.extend(ranges);
+        changes.sort_by_key(|range| range.start);
+        changes.dedup_by(|next, kept| {
+            let touches = next.start <= kept.end;
+            if touches {
+                kept.end = kept.end.max(next.end);
+            }
+            touches
+        });
+    }
+
+    pub fn take_changes(&self) -> Vec<Range<u64>> {
+        self.changes.as_ref().map(|changes| std::mem::take(&mut *changes.lock())).unwrap_or_default()
     }
 
     pub fn flush(&self) -> io::Result<()> {
@@ -68,7 +94,10 @@ impl Mirror {
         if image.nlink() == 0 {
             return Err(io::Error::other("the volume was removed or rolled back meanwhile"));
         }
-        self.copy.set_len(image.len())?;
+        // Setting the same length would be a write to the disk, in each round over an idle volume.
+        if self.copy.metadata()?.len() != image.len() {
+            self.copy.set_len(image.len())?;
+        }
         Ok(extents::windows(image.len()).collect())
     }
 
@@ -87,7 +116,12 @@ impl Mirror {
     fn catch_up(&self) -> io::Result<bool> {
         let (windows, mut has_differed) = (self.windows()?, false);
         for window in &windows {
-            has_differed |= self.catch_up_within(window.clone())?.is_some();
+            let Some(before) = self.catch_up_within(window.clone())? else { continue };
+            has_differed = true;
+            if self.changes.is_some() {
+                let differences = extents::differences(&before, &extents::written(&self.copy, window.clone())?);
+                self.note_changes(differences.into_iter().map(|(range, _)| range));
+            }
         }
         // A file system that has grown meanwhile would be longer than its copy.
         Ok(has_differed || self.windows()? != windows)
@@ -106,6 +140,12 @@ impl Mirror {
 /// Returns true if any of the mirrors has differed.
 fn round(mirrors: &[Mirror]) -> io::Result<bool> {
     mirrors.iter().try_fold(false, |has_differed, mirror| Ok(mirror.catch_up()? || has_differed))
+}
+
+/// Runs one round while the pods run. Returns true if the mirrors are of one instant, and have all that was written before the call.
+pub fn is_settled(mirrors: &[Mirror]) -> io::Result<bool> {
+    mirrors.iter().try_for_each(Mirror::flush)?;
+    Ok(!round(mirrors)?)
 }
 
 /// Catches up while the pods run, until a further round would not shorten their pause.

@@ -9,10 +9,10 @@ pub(crate) mod extents;
 mod images;
 mod loop_device;
 pub(crate) mod mirror;
-mod pool;
+pub(crate) mod pool;
 pub mod snapshots;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 mod xfs;
 
 pub use images::{Images, Slot};

@@ -21,6 +21,8 @@ use super::xfs::{self, Mount};
 use crate::kernel::Disk;
 use crate::untrusted::if_found;
 
+/// The directory in a pool that has a directory for each standby copy.
+pub const STANDBYS: &str = ".standby";
 const NATIVE: &str = "images";
 const FILE: &str = "pool.xfs";
 const MOUNT_POINT: &str = "pool";
@@ -53,6 +55,8 @@ pub struct Usage {
     pub promised: u64,
     /// The length of each volume's image.
     pub lengths: HashMap<String, u64>,
+    /// The lengths of all standby copies together.
+    pub standby_bytes: u64,
 }
 
 /// The name of an image says what it holds, so that bytes which a pod has written as a block device are never mounted.
@@ -93,6 +97,11 @@ pub fn link(draft: &File, path: &Path) -> io::Result<()> {
     // ext4 without a journal writes the new count of links only with the file.
     draft.sync_all()?;
     keelson_files::sync(path.parent().unwrap_or(path))
+}
+
+/// Makes the content and the attributes of a file in a pool durable.
+pub fn sync(file: &File) -> io::Result<()> {
+    file.sync_all()
 }
 
 /// Locks a directory against other threads and processes, until the file is dropped.
@@ -248,10 +257,11 @@ fn has_xfs_reflinks(directory: &Path) -> io::Result<bool> {
     Ok(is_xfs && extents::share(&one, &other, 0..COPY_ON_WRITE_BYTES).is_ok())
 }
 
-/// Lists the volumes' images, and adds up what they would allocate if each of their blocks were written.
+/// Lists the volumes' images and the standby copies, and adds up what they would allocate if each of their blocks were written.
 fn survey(root: &Path) -> io::Result<Usage> {
     let mut usage = Usage::default();
-    for name in names_in(root)? {
+    let standbys = names_in(&root.join(STANDBYS))?.into_iter().map(|name| format!("{STANDBYS}/{name}"));
+    for name in names_in(root)?.into_iter().chain(standbys) {
         let Some((image, _)) = image_in(&root.join(&name))? else { continue };
         let (length, mut counted) = (image.metadata()?.len(), 0);
         for window in extents::windows(length) {
@@ -262,7 +272,11 @@ fn survey(root: &Path) -> io::Result<Usage> {
                 usage.promised += counted - start;
             }
         }
-        usage.lengths.insert(name, length);
+        if name.starts_with(STANDBYS) {
+            usage.standby_bytes += length;
+        } else {
+            usage.lengths.insert(name, length);
+        }
     }
     Ok(usage)
 }

@@ -35,6 +35,12 @@ pub struct Facts {
     pub capacity: u64,
 }
 
+impl Facts {
+    pub(crate) fn write(&self, snapshot: &std::fs::File) -> io::Result<()> {
+        snapshot.set_xattr(FACTS, &serde_json::to_vec(self)?)
+    }
+}
+
 /// Returns `None` if the node has no such snapshot.
 pub fn facts(images: &Images, id: &str) -> io::Result<Option<Facts>> {
     let Some((file, _)) = images.find(&Slot::Snapshot(id.to_owned()))? else { return Ok(None) };
@@ -62,7 +68,7 @@ pub(super) fn take(images: &Images, agent: &UnixStream, orders: &[Order]) -> io:
     let (time, pause) = mirror::settle(agent, &mirrors, MAX_PAUSE)?;
     ask::<()>(agent, &Request::End)?;
     for (order, mirror) in orders.iter().zip(&mirrors) {
-        mirror.copy.set_xattr(FACTS, &serde_json::to_vec(&Facts { time, capacity: order.capacity })?)?;
+        Facts { time, capacity: order.capacity }.write(&mirror.copy)?;
         images.publish(&mirror.copy, &slot(order), mirror.mode)?;
     }
     Ok(pause)

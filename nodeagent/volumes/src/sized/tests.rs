@@ -20,18 +20,18 @@ use crate::moves::{self, Command, Notice, Role, Transit};
 
 const MIB: u64 = 1 << 20;
 const SMALL: Shape = Shape { mode: Mode::Filesystem, capacity: 250 * MIB };
-const BLOCK: Shape = Shape { mode: Mode::Block, capacity: 8 * MIB };
+pub const BLOCK: Shape = Shape { mode: Mode::Block, capacity: 8 * MIB };
 const FILL_DISK: &str =
     "for size in 256M 16M 1M 64K 4K; do while fallocate -l $size disk/filler$((n += 1)); do :; done; done";
 
-struct Node {
-    images: Images,
+pub struct Node {
+    pub images: Images,
     directory: tempfile::TempDir,
 }
 
 impl Node {
     /// Its mounts are in a namespace of this thread.
-    fn new(file_system: &str) -> Node {
+    pub fn new(file_system: &str) -> Node {
         unshare(CloneFlags::CLONE_NEWNS).expect("run as root");
         let directory = tempfile::tempdir().unwrap();
         let node = Node { images: Images { pool: Pool::new(&directory.path().join("disk/volumes")) }, directory };
@@ -40,7 +40,7 @@ impl Node {
     }
 
     /// `$v` and `$w` are the paths of the volumes of these names.
-    fn shell(&self, script: &str) -> String {
+    pub fn shell(&self, script: &str) -> String {
         let script = format!("all=disk/volumes/.sized/mounts; v=$all/v/volume; w=$all/w/volume; {script}");
         let output =
             std::process::Command::new("bash").args(["-ec", &script]).current_dir(&self.directory).output().unwrap();

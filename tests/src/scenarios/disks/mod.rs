@@ -9,6 +9,7 @@ mod moves;
 mod postgres;
 mod power_cuts;
 mod sized;
+mod standbys;
 #[path = "../../../bench/volumes.rs"]
 mod volume_bench;
 mod volume_moves;
@@ -28,7 +29,7 @@ use crate::harness::{
     kept_logs, self_checking,
 };
 
-pub const SCENARIOS: [Scenario<World>; 18] = [
+pub const SCENARIOS: [Scenario<World>; 23] = [
     Scenario::apart("disks-power-cuts", || power_cuts::a_few(0)),
     Scenario::apart("disks-power-cuts-on-xfs", || power_cuts::a_few(1)).slow(),
     Scenario::apart("disks-damaged-files", damage::a_few),
@@ -47,6 +48,11 @@ pub const SCENARIOS: [Scenario<World>; 18] = [
     Scenario::apart("sized-block-devices", sized::are_block_devices).slow(),
     Scenario::apart("sized-overbooking", sized::room::is_not_overbooked).slow(),
     Scenario::apart("sized-short-disk", sized::room::is_made_in_order).slow(),
+    Scenario::apart("standby-drains", standbys::shorten_drains).slow(),
+    Scenario::apart("standby-failovers", standbys::take_over).slow(),
+    Scenario::apart("standby-restores", standbys::outlast_a_restore).slow(),
+    Scenario::apart("standby-lost-nodes", standbys::are_replaced).slow(),
+    Scenario::apart("standby-old-writers", standbys::refuse_an_old_writer).slow(),
 ];
 
 pub const LONG: [Scenario<World>; 7] = [

@@ -9,7 +9,7 @@ use super::{Site, get, in_pod, prepare, start};
 use crate::harness::{Machine, Result, eventually};
 
 /// The pod's last words, which only the last pass of a move can carry.
-const FIRST: &str =
+pub(super) const FIRST: &str =
     "trap 'wc -c </log/count >/data/last; exit' TERM; echo $(cat /data/last) $(cat /log/count | wc -c) >/found";
 
 /// Runs the pod as `db-0`, under a controller that replaces it.

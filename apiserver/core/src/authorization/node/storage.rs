@@ -42,20 +42,20 @@ impl NodeAuthorizer {
     }
 
     /// Allows a node to get the PersistentVolumes of its pods, and those that move to it. It may also list, watch and patch
-    /// the volumes that are directories on its own disk. NodeRestriction limits that patch.
+    /// the volumes that are directories on its own disk, or whose standby it is. NodeRestriction limits that patch.
     pub(super) fn permit_volume(&self, request: &Attributes<'_>, label_selector: &str, node: &str) -> Permission {
         if !request.subresource.is_empty() {
             return Err("cannot get subresource".to_owned());
         }
         let volume = self.volumes.as_ref().and_then(|kind| self.cache.get(kind, "", request.name));
         let volume = volume.and_then(|volume| volume.value().ok()).unwrap_or_default();
-        let is_own_directory = meta::label(&volume, directories::NODE) == Some(node);
+        let labels = [directories::NODE, keelson_standby::NODE];
         match request.verb {
-            "get" | "patch" if is_own_directory => Ok(()),
+            "get" | "patch" if labels.iter().any(|key| meta::label(&volume, key) == Some(node)) => Ok(()),
             "get" if self.is_claimed_on(request, node, &volume) => Ok(()),
             "get" if moves::State::of_value(&volume).current.is_some_and(|current| current.to == node) => Ok(()),
             "get" => Err(no_relationship_message(node)),
-            "list" | "watch" if selects_storage_of(label_selector, node) => Ok(()),
+            "list" | "watch" if labels.iter().any(|key| selects_storage_of(label_selector, key, node)) => Ok(()),
             "list" | "watch" => Err(format!("can only list/watch volumes with the label {}={node}", directories::NODE)),
             _ => Err("can only patch volumes that are directories of the node".to_owned()),
         }
@@ -69,7 +69,7 @@ impl NodeAuthorizer {
         node: &str,
     ) -> Permission {
         match (request.verb, request.subresource) {
-            ("list" | "watch", "") if selects_storage_of(label_selector, node) => Ok(()),
+            ("list" | "watch", "") if selects_storage_of(label_selector, directories::NODE, node) => Ok(()),
             ("get" | "patch", "" | "status") => {
                 let content = self.cache.get_custom(request.group, request.resource, request.name);
                 let is_own = |content: Value| meta::label(&content, directories::NODE) == Some(node);
@@ -105,11 +105,11 @@ impl NodeAuthorizer {
     }
 }
 
-/// Returns true if the label selector matches only the local volumes or snapshots of `node`.
-fn selects_storage_of(label_selector: &str, node: &str) -> bool {
+/// Returns true if the label selector matches only the local volumes or snapshots whose label `key` names `node`.
+fn selects_storage_of(label_selector: &str, key: &str, node: &str) -> bool {
     use label::Operator::{DoubleEquals, Equals, In};
     let is_own = |requirement: &label::Requirement| {
-        requirement.key() == directories::NODE
+        requirement.key() == key
             && matches!(requirement.operator(), Equals | DoubleEquals | In)
             && requirement.values() == [node]
     };

@@ -31,7 +31,10 @@ pub fn placed(earlier: &PersistentVolume, node: &Node, claim: ObjectReference) -
     let node_name = name(&node.metadata);
     let path = path_on(node, name(&metadata), image_mode(earlier))
         .ok_or_else(|| Error::new(format!("the node {node_name} keeps no volumes")))?;
-    let stays = |key: &str| !moves::ANNOTATIONS.contains(&key) && !sized::ANNOTATIONS.contains(&key);
+    let stays = |key: &str| {
+        ![&moves::ANNOTATIONS[..], &sized::ANNOTATIONS, &keelson_standby::ANNOTATIONS].concat().contains(&key)
+    };
+    metadata.labels.get_or_insert_default().remove(keelson_standby::NODE);
     metadata.annotations.get_or_insert_default().retain(|key, _| stays(key));
     metadata.labels.get_or_insert_default().insert(NODE.to_owned(), node_name.to_owned());
     metadata.annotations.get_or_insert_default().insert(CREATE.to_owned(), "false".to_owned());

@@ -1,0 +1,47 @@
+//! What the loss of a node does to volumes that have a standby.
+
+use keelson_objects::{fencing, meta, time};
+use keelson_standby::{MAX_DATA_LOSS, REQUEST, Summary, max_data_loss};
+use serde_json::{Value, json};
+
+use super::effects::{Effect, Type};
+use super::world::World;
+use crate::fields::{Fields, FieldsMut};
+use crate::objects::{CLAIMS, NODES, claims_of, condition_if, has_ended};
+
+/// Returns false, and reports nothing, unless the node is the volume's standby, or is its primary and a copy is left.
+pub fn report_loss(world: &mut World, volume: &Value, node: &str) -> bool {
+    let find_node = |name: &str| world.view.get(NODES, "", name).found();
+    let Some(summary) = Summary::of(volume, find_node, time::now().as_second()) else { return false };
+    let [namespace, name] = ["namespace", "name"].map(|field| volume.at(&["spec", "claimRef"]).text(field));
+    if summary.node.as_deref() == Some(node) {
+        world.report(Effect::of(Type::Changed, volume, format!("claim {namespace}/{name} loses its standby")));
+        return true;
+    }
+    if summary.lag_seconds.is_none() || !keelson_objects::storage::moves::is_directory_on(volume, node) {
+        return false;
+    }
+    let claim = world.view.get(CLAIMS, namespace, name).found().unwrap_or_default();
+    let limit = max_data_loss(meta::annotation(&claim, REQUEST), meta::annotation(&claim, MAX_DATA_LOSS));
+    let mut users = world.view.pods_on(node);
+    users.retain(|pod| {
+        !has_ended(pod) && meta::namespace(pod) == namespace && claims_of(pod).iter().any(|it| it == name)
+    });
+    let is_fenced =
+        !users.is_empty() && users.iter().all(|pod| condition_if(pod, fencing::CONDITION, "True").is_some());
+    let how = match limit {
+        Ok(Some(limit)) if is_fenced && summary.is_current => {
+            let standby = summary.node.as_deref().and_then(find_node).unwrap_or_default();
+            let (key, mut switched) = ("kubernetes.io/hostname", volume.clone());
+            let host = meta::label(&standby, key).or(summary.node.as_deref());
+            let term = json!({"matchExpressions": [{"key": key, "operator": "In", "values": [host]}]});
+            switched.object("spec").put("nodeAffinity", json!({"required": {"nodeSelectorTerms": [term]}}));
+            world.put(switched);
+            format!("by itself if that loses at most {limit:?}")
+        }
+        _ => format!("when you type `keelson volume failover {namespace}/{name}`"),
+    };
+    let message = format!("the latest writes to claim {namespace}/{name}: its standby on {summary} takes over {how}");
+    world.report(Effect::of(Type::DataLost, volume, message));
+    true
+}

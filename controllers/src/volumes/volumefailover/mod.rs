@@ -1,0 +1,200 @@
+//! Switches volumes to their standby when their node is lost. [`keelson_standby`] describes the whole protocol, and takes the decisions.
+
+mod set_aside;
+mod view;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
+use keelson_client::local_volumes::{image_mode, node_of};
+use keelson_client::workqueue::WorkQueue;
+use keelson_client::{Cached as _, ObjectKey};
+use keelson_objects::fencing::Fence;
+use keelson_objects::storage::damage::VOLUMES_LOST;
+use keelson_objects::storage::moves::Arrival;
+use keelson_standby::controller::{Health, Step, next_step};
+use keelson_standby::{
+    ABANDONED, ANNOTATIONS, FAILOVER, Loss, MAX_DATA_LOSS, REQUEST, SUPERSEDED, Superseded, UNPLACED,
+};
+use serde_json::json;
+
+use super::switch;
+use super::writes::{Write, Writer};
+use crate::framework::{Context, Entry, Error, Reconciler, entry, follow};
+use crate::objects::storage::{Item, bound_volume};
+use crate::objects::{meta, nodes};
+use view::{Caches, View, limit_of};
+
+const WORKERS: usize = 4;
+/// While a failover waits for pods to go, the caches are read again after this time.
+const POLL: Duration = Duration::from_millis(200);
+const SLOW_POLL: Duration = Duration::from_secs(5);
+
+const NAME: &str = "volume-failover-controller";
+pub const ENTRY: Entry = Entry { name: NAME, prepare: |_| entry::ready(start) };
+
+async fn start(context: Arc<Context>) {
+    let queue = WorkQueue::new();
+    let caches = Caches {
+        volumes: context.informer(),
+        claims: context.informer(),
+        pods: context.informer(),
+        nodes: context.informer(),
+    };
+    tokio::join!(caches.volumes.synced(), caches.claims.synced(), caches.pods.synced(), caches.nodes.synced());
+    let controller = Arc::new(Controller { caches, writer: Writer::new(&context, NAME) });
+    context.start_workers(NAME, WORKERS, &queue, controller.clone());
+    context.spawn_vital(NAME, follow_changes(controller, queue));
+}
+
+async fn follow_changes(controller: Arc<Controller>, queue: WorkQueue<Item>) {
+    let Caches { volumes, claims, nodes, .. } = &controller.caches;
+    let is_involved =
+        |it: &PersistentVolume| ANNOTATIONS.iter().any(|key| meta::annotation(&it.metadata, key).is_some());
+    let asks = |it: &PersistentVolumeClaim| {
+        [REQUEST, MAX_DATA_LOSS].iter().any(|key| meta::annotation(&it.metadata, key).is_some())
+    };
+    let is_unwell = |node: &Node| {
+        let has_lost = nodes::condition(node, VOLUMES_LOST).is_some_and(|it| it.status == "True");
+        has_lost || !nodes::is_ready(node) || Fence::of(&node.metadata.annotations).is_some()
+    };
+    let queue_group = |volume: &PersistentVolume| {
+        queue.add(Item::Volume(volume.key()));
+        switch::state(volume).members().iter().for_each(|name| queue.add(Item::Volume(ObjectKey::new("", name))));
+    };
+    let queue_volumes = |node: &Node| {
+        let is_here = |it: &&Arc<PersistentVolume>| node_of(it) == node.metadata.name.as_deref() && is_involved(it);
+        volumes.store().values().filter(is_here).for_each(|volume| queue.add(Item::Volume(volume.key())));
+    };
+    tokio::join!(
+        follow::present(volumes, is_involved, queue_group),
+        follow::present(claims, asks, |claim| queue.add(Item::Claim(claim.key()))),
+        follow::present(nodes, is_unwell, queue_volumes),
+    );
+}
+
+struct Controller {
+    caches: Caches,
+    writer: Writer,
+}
+
+impl Controller {
+    /// Warns of annotations that have no effect.
+    async fn check_claim(&self, claim: &PersistentVolumeClaim) -> Result<(), Error> {
+        let is_unfit = meta::annotation(&claim.metadata, REQUEST) == Some("true")
+            && bound_volume(&self.caches.volumes, claim).is_some_and(|volume| image_mode(&volume).is_none());
+        let unfit =
+            is_unfit.then(|| "only a claim of the class sized has a standby; see `keelson volume convert`".to_owned());
+        let Some(why) = limit_of(claim).err().or(unfit) else { return Ok(()) };
+        Ok(self.writer.apply(Write::warn(claim, "InvalidStandby", why)).await?)
+    }
+
+    /// Returns an event for the volume's claim, which its users can see.
+    fn warning(&self, volume: &PersistentVolume, reason: &'static str, message: String) -> Write {
+        match self.caches.claim(volume) {
+            Some(claim) => Write::warn(&*claim, reason, message),
+            None => Write::warn(volume, reason, message),
+        }
+    }
+
+    fn explain(&self, View { object, volume, .. }: &View, why: &str) -> Write {
+        let claim = crate::objects::storage::claim_key(object).unwrap_or_default();
+        let message = format!(
+            "The node {} is down, and the volume does not fail over by itself: {why}. To give up its latest writes, type: \
+             keelson volume failover {claim}",
+            volume.node
+        );
+        self.warning(object, "VolumeFailoverWaits", message)
+    }
+
+    fn switch(&self, volume: &PersistentVolume, to: &str, generation: u64, loss: Loss) -> Vec<Write> {
+        let arrival = Arrival { generation, at: Timestamp::now().as_second() };
+        let Some(patch) = self.caches.nodes.get("", to).and_then(|node| switch::patch(volume, &node, arrival)) else {
+            let message = format!("The volume fails over to {to}, which is not in the cluster: let it join");
+            return vec![self.warning(volume, "VolumeFailoverWaits", message)];
+        };
+        let (from, time) =
+            (node_of(volume).unwrap_or_default(), Timestamp::from_second(loss.since).unwrap_or_default());
+        let bound = loss
+            .at_most
+            .map(|lost| format!(", so the writes of at most {}s are lost", lost.as_secs().saturating_add(1)));
+        let message = format!(
+            "The volume has failed over from {from} to {to}. Its data is from {time}{}. When {from} returns, its data is kept as \
+             the VolumeSnapshot {}",
+            bound.unwrap_or_default(),
+            set_aside::snapshot_name(volume, generation)
+        );
+        vec![Write::patch(volume, patch), self.warning(volume, "VolumeFailedOver", message)]
+    }
+
+    async fn create_snapshot(&self, volume: &PersistentVolume, old: &Superseded) -> Result<(), Error> {
+        let Some((content, snapshot)) = set_aside::objects(volume, old) else { return Ok(()) };
+        match self.writer.apply(Write::create(&content)).await {
+            Err(error) if !error.is_already_exists() => return Err(error.into()),
+            _ => {}
+        }
+        match self.writer.apply(Write::create(&snapshot)).await {
+            // A quota, or the end of the namespace, must not hold up the next failover.
+            Err(error) if error.is_forbidden() || error.is_not_found() => {
+                let name = meta::name(&content.metadata);
+                let message =
+                    format!("The data of {} is kept only as the VolumeSnapshotContent {name}: {error}", old.node);
+                Ok(self.writer.apply(self.warning(volume, "SnapshotFailed", message)).await?)
+            }
+            Err(error) if !error.is_already_exists() => Err(error.into()),
+            _ => Ok(()),
+        }
+    }
+
+    async fn advance(&self, mut view: View) -> Result<Option<Duration>, Error> {
+        if next_step(&view.volume, &view.situation) == Step::ReadFresh {
+            view.refresh(&self.writer.client).await?;
+        }
+        let View { object, volume, members, situation } = &view;
+        // The pods of a node that has just been fenced are about to be deleted.
+        let awaits_pods = situation.primary == Health::Fenced && situation.is_in_use;
+        let is_early =
+            awaits_pods && self.caches.nodes.get("", &volume.node).is_some_and(|node| nodes::is_ready(&node));
+        let mut writes = match next_step(volume, situation) {
+            Step::Explain(why) if !is_early => vec![self.explain(&view, &why)],
+            Step::Nothing | Step::ReadFresh | Step::Explain(_) => Vec::new(),
+            Step::Mark(member, failover) => vec![Write::annotate(&*members[member], json!({FAILOVER: failover}))],
+            Step::Unmark => vec![Write::annotate(&**object, json!({FAILOVER: null}))],
+            Step::Abandon(abandoned) => vec![Write::annotate(&**object, json!({FAILOVER: null, ABANDONED: abandoned}))],
+            Step::Switch { member, to, generation, loss } => self.switch(&members[member], &to, generation, loss),
+            Step::SetAside(old) => {
+                self.create_snapshot(object, &old).await?;
+                vec![Write::annotate(&**object, json!({SUPERSEDED: null}))]
+            }
+        };
+        let unplaced = meta::annotation(&object.metadata, UNPLACED);
+        writes
+            .extend(unplaced.map(|why| self.warning(object, "NoStandby", format!("The volume has no standby: {why}"))));
+        self.writer.apply_in_order(writes).await?;
+        Ok(match situation.primary {
+            _ if !volume.is_leader() => None,
+            _ if awaits_pods || volume.failover.is_some() => Some(POLL),
+            Health::Healthy => None,
+            Health::Down | Health::Fenced => Some(SLOW_POLL),
+        })
+    }
+}
+
+impl Reconciler for Controller {
+    type Key = Item;
+
+    async fn reconcile(&self, item: &Item) -> Result<Option<Duration>, Error> {
+        match item {
+            Item::Claim(key) => {
+                let Some(claim) = self.caches.claims.get_key(key) else { return Ok(None) };
+                self.check_claim(&claim).await.map(|()| None)
+            }
+            Item::Volume(key) => {
+                let Some(view) = self.caches.view(key) else { return Ok(None) };
+                self.advance(view).await
+            }
+        }
+    }
+}

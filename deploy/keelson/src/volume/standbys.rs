@@ -1,0 +1,29 @@
+//! What `keelson status` says about standby copies.
+
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::{Node, PersistentVolume};
+use keelson_cli::in_time;
+use keelson_client::ListOptions;
+use keelson_objects::storage::directories::NODE;
+use keelson_standby::Summary;
+use keelson_supervisor::api;
+use keelson_supervisor::cluster::Layout;
+use serde_json::json;
+
+use super::moves::bound_claim;
+
+const TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Returns a line for each claim that has asked for a standby. There are none on a machine that may not list volumes.
+pub async fn notes(layout: &Layout, nodes: Option<&Vec<Node>>) -> Vec<String> {
+    let (Some(nodes), Ok(client)) = (nodes, api::client(layout)) else { return Vec::new() };
+    let (volumes, local) = (client.all::<PersistentVolume>(), ListOptions::labels(NODE));
+    let Ok(listed) = in_time("list the volumes", TIMEOUT, volumes.list(&local)).await else { return Vec::new() };
+    let find_node = |name: &str| nodes.iter().find(|it| it.metadata.name.as_deref() == Some(name)).map(|it| json!(it));
+    let line = |volume: &PersistentVolume| {
+        let summary = Summary::of(&json!(volume), find_node, jiff::Timestamp::now().as_second())?;
+        Some(format!("the claim {} has its standby on {summary}", bound_claim(volume)?))
+    };
+    listed.items.iter().filter_map(line).collect()
+}

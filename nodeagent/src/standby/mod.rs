@@ -1,0 +1,23 @@
+//! The agent's part in standby copies. [`keelson_standby`] describes the whole protocol, and takes the decisions.
+
+mod incoming;
+mod outgoing;
+mod reports;
+
+use std::sync::Arc;
+
+use keelson_process::supervised;
+
+use crate::moves::Mover;
+pub use incoming::{ID_PREFIX, authorize, start_receiver};
+
+/// Updates the standbys of this node's volumes, and reports on the copies that it keeps for others. Runs until the shutdown.
+pub async fn run(mover: Arc<Mover>) {
+    if mover.volumes.synced().await {
+        let watched = std::sync::OnceLock::new();
+        tokio::join!(
+            supervised!("standby-updates", outgoing::run(&mover)),
+            supervised!("standby-reports", reports::run(&mover, &watched))
+        );
+    }
+}

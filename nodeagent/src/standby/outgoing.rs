@@ -1,0 +1,259 @@
+//! Keeps the standbys of this node's volumes current, and hands a group over when it moves to its standby.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use keelson_copier::frame;
+use keelson_objects::storage::moves::Stage;
+use keelson_process::supervision::caught;
+use keelson_process::{Backoff, BoxError};
+use keelson_standby::primary::{Duty, duty};
+use keelson_standby::{Pair, Volume, next_generation};
+use nodeagent_volumes::agent::Request;
+use nodeagent_volumes::standby::{ARGUMENT, Command, Notice, Role, hand_over};
+use serde::Deserialize;
+use serde_json::json;
+use tokio::net::UnixStream;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio_util::sync::CancellationToken;
+
+use super::incoming::ID_PREFIX;
+use crate::backups::Interruption;
+use crate::copiers::{Copier, STALL_TIMEOUT, retry_mounts};
+use crate::local_volumes::subject;
+use crate::moves::Mover;
+use crate::untrusted::blocking;
+use crate::volume_users::fence_if_unused;
+use crate::volumes::provision::Fence;
+use crate::volumes::standbys::{group_of, state};
+
+/// The next update follows after this time, or after [`RUN_PER_PAUSE`] times the last pause of the pods.
+const INTERVAL: Duration = Duration::from_secs(3);
+const RUN_PER_PAUSE: u32 = 10;
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(5));
+/// A restart, a growth or a rollback costs some attempts, so users are told only after this many in a row.
+const QUIET_FAILURES: u32 = 5;
+/// Events expire after an hour.
+const REPEAT_EVENT: Duration = Duration::from_secs(1800);
+/// An event tells of another error no sooner than this, or the rate limit of events would swallow those of a failover.
+const NEXT_EVENT: Duration = Duration::from_secs(300);
+const POLL: Duration = Duration::from_millis(100);
+const NO_SNAPSHOT: &str = "the volume's writes did not reach its disk within a pause";
+
+/// Runs an updater for each group that has a duty.
+pub async fn run(mover: &Arc<Mover>) {
+    let (mut changes, mut running) = (mover.volumes.subscribe(), HashMap::new());
+    loop {
+        let mut ended = std::mem::take(&mut running);
+        for leader in mover.volumes.store().values().map(|volume| state(volume)).filter(Volume::is_leader) {
+            let group = group_of(&mover.volumes, &leader.name);
+            let Some(pair) = duty(&group, &mover.context.node.name).and(leader.pair) else { continue };
+            let key = (pair.id.clone(), Vec::from_iter(group.iter().map(Volume::settled_generation)));
+            let guard = ended.remove(&key).unwrap_or_else(|| {
+                let updater = Updater::new(mover.clone(), pair);
+                let guard = updater.over.clone().drop_guard();
+                // It is cancelled and not aborted, because it has to resume the pods that it has paused.
+                tokio::spawn(updater.run().boxed());
+                guard
+            });
+            running.insert(key, guard);
+        }
+        drop(ended);
+        if changes.batch().await.is_none() {
+            return;
+        }
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum FromSender {
+    Request(Request),
+    Notice(Notice),
+}
+
+struct Updater {
+    mover: Arc<Mover>,
+    pair: Pair,
+    over: CancellationToken,
+    interruption: Interruption,
+    /// The number of failures since the last update.
+    failures: u32,
+    /// When the present session began to read the images, until its first update is done.
+    resyncing_since: Option<Instant>,
+    last_pause: Duration,
+    last_event: Option<(String, Instant)>,
+}
+
+impl Updater {
+    fn new(mover: Arc<Mover>, pair: Pair) -> Updater {
+        let interruption = Interruption::new(mover.context.clone(), mover.pods.clone(), mover.directories.folder());
+        let (over, failures, resyncing_since, last_pause, last_event) = Default::default();
+        Updater { mover, pair, over, interruption, failures, resyncing_since, last_pause, last_event }
+    }
+
+    fn group(&self) -> Vec<Volume> {
+        group_of(&self.mover.volumes, &self.pair.members[0])
+    }
+
+    fn set_stage(&self, stage: Stage) {
+        self.mover.context.provision.standbys.outgoing.lock().insert(self.pair.id.clone(), stage);
+    }
+
+    async fn run(mut self) {
+        let over = self.over.clone();
+        loop {
+            let outcome = over.run_until_cancelled(caught("standby-update", self.run_session())).await;
+            if let Err(error) = self.interruption.end().await {
+                tracing::warn!(error, "cannot finish an interrupted update of a standby");
+            }
+            let Some(Err(error)) = outcome.map(|caught| caught.unwrap_or_else(|panic| Err(panic.into()))) else {
+                break;
+            };
+            self.note_failure(format!("{:.600}", error.to_string()));
+            // A resync that fails again and again must not keep both disks busy.
+            let wasted = self.resyncing_since.take().filter(|_| self.failures >= QUIET_FAILURES);
+            let rest = wasted.map(|since| since.elapsed().min(STALL_TIMEOUT)).unwrap_or_default();
+            over.run_until_cancelled(sleep(BACKOFF.after(self.failures) + rest)).await;
+        }
+        over.cancelled().await;
+        self.mover.context.provision.standbys.outgoing.lock().remove(&self.pair.id);
+        // Pods may have been waiting at the fences of a handover.
+        retry_mounts(&self.mover.context, &self.mover.pods).await;
+    }
+
+    fn note_failure(&mut self, why: String) {
+        self.failures = self.failures.saturating_add(1);
+        self.set_stage(Stage::Retrying(why.clone()));
+        if self.failures < QUIET_FAILURES {
+            return tracing::info!(volume = self.pair.members[0], error = why, "cannot update a standby, trying again");
+        }
+        let is_told =
+            |(told, at): &(String, Instant)| at.elapsed() < if *told == why { REPEAT_EVENT } else { NEXT_EVENT };
+        if self.last_event.as_ref().is_some_and(is_told) {
+            return;
+        }
+        for volume in self.pair.members.iter().filter_map(|name| self.mover.volumes.get("", name)) {
+            let message = format!("The standby on {} is not updated: {why}", self.pair.node);
+            self.mover.context.recorder.warning(&subject(&volume), "StandbyNotUpdated", message);
+        }
+        self.last_event = Some((why, Instant::now()));
+    }
+
+    /// Returns without an error only after a handover.
+    async fn run_session(&mut self) -> Result<(), BoxError> {
+        let (mover, pair) = (self.mover.clone(), self.pair.clone());
+        // An earlier session's handover may be about to commit, and a further update would take its generation from the copies.
+        if pair.members.iter().any(|name| mover.context.provision.is_fenced(name)) {
+            return Err("the volume is being moved or rolled back".into());
+        }
+        mover.nodes.synced().await;
+        let standby = mover.nodes.get("", &pair.node).ok_or("the node is not in the cluster")?;
+        let Copier { process, peer, mut control } = Copier::start(ARGUMENT, &mover.context)?;
+        frame::send(&mut control, &Role::Send(pair.members.clone()), &[]).await?;
+        let id = format!("{ID_PREFIX}{}", pair.id);
+        let (group, generation, fences) = tokio::select! {
+            biased;
+            last = self.update_until_handover(&mut control) => last?,
+            Err(error) = mover.uplink.relay(peer, &standby, [&pair.members[0], &id]) => return Err(error),
+        };
+        drop(process);
+        // The thread outlives a cancellation, so it holds the fences and tells of the outcome.
+        let commit = move || {
+            let tell = || mover.context.provision.departed.notify_one();
+            let outcome = hand_over(&mover.context.images(), &group, generation, tell);
+            drop(fences);
+            tell();
+            mover.context.provision.standbys.changed.notify_one();
+            outcome
+        };
+        Ok(blocking(commit).await??)
+    }
+
+    /// Returns when the standby has all of the group under a new generation, with the fences that keep it from changing here.
+    async fn update_until_handover(
+        &mut self,
+        control: &mut UnixStream,
+    ) -> Result<(Vec<Volume>, u64, Vec<Fence>), BoxError> {
+        let (group, fences) = loop {
+            if self.update(control, None).await?.is_none() {
+                self.note_failure(NO_SNAPSHOT.to_owned());
+            }
+            let next = Instant::now() + INTERVAL.max(std::mem::take(&mut self.last_pause) * RUN_PER_PAUSE);
+            if let Ok(fenced) = timeout_at(next, self.fence_for_handover()).await {
+                break fenced?;
+            }
+        };
+        let (images, names) = (self.mover.context.images(), self.pair.members.clone());
+        blocking(move || names.iter().try_for_each(|name| images.flush(name).and_then(|()| images.detach(name))))
+            .await??;
+        let generation = next_generation(&group, jiff::Timestamp::now().as_microsecond().unsigned_abs());
+        let bytes = self.update(control, Some(generation)).await?.ok_or(NO_SNAPSHOT)?;
+        tracing::info!(volume = self.pair.members[0], to = self.pair.node, bytes, "sent the last changes to a standby");
+        Ok((group, generation, fences))
+    }
+
+    /// Waits until the group is to be handed over and its pods have ended, and keeps further ones from it.
+    async fn fence_for_handover(&self) -> std::io::Result<(Vec<Volume>, Vec<Fence>)> {
+        let Mover { context, pods, volumes, .. } = &*self.mover;
+        let mut changes = volumes.subscribe();
+        loop {
+            let (group, mut fences) = (self.group(), Vec::new());
+            if duty(&group, &context.node.name) != Some(Duty::HandOver) || group[0].pair.as_ref() != Some(&self.pair) {
+                changes.batch().await.ok_or(std::io::ErrorKind::Interrupted)?;
+                continue;
+            }
+            for member in self.pair.members.iter().filter_map(|name| volumes.get("", name)) {
+                fences.extend(fence_if_unused(context, pods, &member).await?);
+            }
+            if fences.len() == group.len() {
+                return Ok((group, fences));
+            }
+            drop(fences);
+            sleep(POLL).await;
+        }
+    }
+
+    /// Has the sender make one update, and pauses pods for it. Returns the bytes sent, or `None` if there was no snapshot.
+    async fn update(&mut self, control: &mut UnixStream, handover: Option<u64>) -> Result<Option<u64>, BoxError> {
+        // A sender that has ended has said why before.
+        let _ = frame::send(&mut *control, &Command { handover }, &[]).await;
+        let mut paused_at = Instant::now();
+        loop {
+            let next =
+                timeout(STALL_TIMEOUT, frame::receive(&mut *control)).await.map_err(|_| "it makes no progress")?;
+            let reply = match next.map_err(|_| "the copier has died")?.0 {
+                FromSender::Request(Request::Hold(names)) => json!(self.interruption.hold(&names, &self.over).await),
+                FromSender::Request(Request::Pause(longest)) => {
+                    paused_at = Instant::now();
+                    json!(self.interruption.pause(longest))
+                }
+                FromSender::Request(_) => {
+                    self.last_pause = paused_at.elapsed();
+                    json!(self.interruption.end().await)
+                }
+                FromSender::Notice(Notice::Progress { sent, total }) => {
+                    self.note_progress(sent, total);
+                    continue;
+                }
+                FromSender::Notice(Notice::Updated(bytes)) => {
+                    (self.failures, self.resyncing_since) = (0, None);
+                    self.set_stage(Stage::Ready);
+                    return Ok(Some(bytes));
+                }
+                FromSender::Notice(Notice::Skipped) => return Ok(None),
+                FromSender::Notice(Notice::Failed(why)) => return Err(why.into()),
+            };
+            frame::send(&mut *control, &reply, &[]).await?;
+        }
+    }
+
+    fn note_progress(&mut self, sent: u64, total: u64) {
+        if self.mover.context.provision.standbys.outgoing.lock().get(&self.pair.id) != Some(&Stage::Ready) {
+            self.resyncing_since.get_or_insert_with(Instant::now);
+            self.set_stage(Stage::Copying { sent, total });
+        }
+    }
+}

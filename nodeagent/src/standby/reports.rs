@@ -1,0 +1,154 @@
+//! Follows the volumes whose standby this node is: reports on their copies, decides on failovers, and erases copies that are left over.
+
+use std::collections::HashMap;
+use std::io;
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::PersistentVolume;
+use keelson_client::informer::{Informer, InformerOptions};
+use keelson_client::local_volumes::annotate;
+use keelson_client::storage::claim_of;
+use keelson_process::BoxError;
+use keelson_process::metrics::Gauges;
+use keelson_standby::replica::{self, Holding};
+use keelson_standby::{NODE, REPORT};
+use nodeagent_volumes::standby::{Copies, boot_time};
+use serde_json::json;
+use tokio::time::{Instant, sleep};
+
+use crate::context::Context;
+use crate::moves::Mover;
+use crate::untrusted::blocking_within;
+use crate::volumes::standbys::{Incoming, fetch, group_of, state};
+
+const POLL: Duration = Duration::from_secs(2);
+/// Work on the disk goes on after this time, and the other copies do not wait for it.
+const DISK_TIMEOUT: Duration = Duration::from_secs(5);
+/// A copy is erased when no volume has asked for it for this long. During a switch, both caches can lack its volume.
+const ERASE_AFTER: Duration = Duration::from_secs(10);
+/// A copy that could not be erased, or must not be, is checked again after this time.
+const ERASE_AGAIN: Duration = Duration::from_secs(300);
+
+static LAG: Gauges = Gauges::new(
+    "keelson_volume_standby_lag_seconds",
+    "Age of the standby copy that this node keeps of a claim, which is absent while there is no whole copy",
+    &["namespace", "persistentvolumeclaim"],
+);
+
+async fn on_disk<T: Send + 'static>(
+    context: &Context,
+    name: &str,
+    work: impl FnOnce(Copies<'_>, &str) -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    let (images, own) = (context.images(), name.to_owned());
+    blocking_within(&format!("the standby copy {name}"), DISK_TIMEOUT, move || work(Copies(&images), &own)).await?
+}
+
+fn session(context: &Context, name: &str) -> Incoming {
+    context.provision.standbys.incoming.lock().get(name).cloned().unwrap_or_default()
+}
+
+/// The watch in `watched` outlives a restart of this loop. A node that has never been a standby does not open it.
+pub async fn run(mover: &Mover, watched: &OnceLock<Informer<PersistentVolume>>) {
+    let (context, standbys) = (&mover.context, &mover.context.provision.standbys);
+    if matches!(on_disk(context, "", |copies, _| copies.names()).await, Ok(None)) {
+        standbys.changed.notified().await;
+    }
+    let own = InformerOptions::default().labels(format!("{NODE}={}", context.node.name));
+    let volumes = watched.get_or_init(|| Informer::start(&context.client, own, &context.process.shutdown));
+    let (mut changes, mut left_over) = (volumes.subscribe(), HashMap::new());
+    while volumes.synced().await {
+        let (all, mut lags) = (Vec::from_iter(volumes.store().values().cloned()), Vec::new());
+        for volume in &all {
+            match report(context, volumes, volume).await {
+                Ok(lag) => lags.extend(claim_of(volume).zip(lag)),
+                Err(error) => {
+                    tracing::info!(volume = volume.metadata.name, %error, "cannot report on a standby copy, trying again")
+                }
+            }
+        }
+        LAG.clear();
+        for (claim, lag) in lags {
+            LAG.set(&[&claim.namespace, &claim.name].map(|text| text.as_deref().unwrap_or_default()), lag);
+        }
+        left_over = sweep(mover, volumes, &left_over).await;
+        tokio::select! {
+            batch = changes.batch() => if batch.is_none() { return },
+            () = standbys.changed.notified() => {}
+            () = sleep(POLL), if !all.is_empty() || !left_over.is_empty() => {}
+        }
+    }
+}
+
+/// Writes the volume's report if that has changed. Returns the copy's lag in seconds.
+async fn report(
+    context: &Context,
+    volumes: &Informer<PersistentVolume>,
+    object: &PersistentVolume,
+) -> Result<Option<f64>, BoxError> {
+    let volume = state(object);
+    let found = on_disk(context, &volume.name, |copies, name| copies.holding(name)).await?;
+    let (holding, now) = (Holding { proof: session(context, &volume.name).proof, ..found }, boot_time());
+    let mut report = replica::report(&volume, &holding, now);
+    if let Some(failover) = replica::awaited(&volume).cloned() {
+        let (group, mut proofs) = (group_of(volumes, &volume.name), Vec::new());
+        for Incoming { over, proof, .. } in group.iter().map(|member| session(context, &member.name)) {
+            over.cancel();
+            proofs.push(proof);
+        }
+        let now = boot_time();
+        let decide = move |copies: Copies<'_>, _: &str| copies.decide(&failover, &group, &proofs, now);
+        report.verdict = Some(on_disk(context, &volume.name, decide).await?);
+    }
+    if volume.report.as_ref() != Some(&report) {
+        match annotate(&context.client, object, json!({REPORT: report})).await {
+            // After a conflict, a newer version of the volume is on its way here.
+            Err(error) if !error.is_conflict() => return Err(error.into()),
+            _ => {}
+        }
+    }
+    let estimate = holding.time(&volume).map(|time| (Timestamp::now().as_second() - time).max(0) as f64);
+    Ok(holding.lag(&volume, now).map(|lag| lag.as_secs_f64()).or(estimate))
+}
+
+/// Returns the copies that no volume asks for, each with the time at which it is to be erased. `before` is the last result.
+async fn sweep(
+    mover: &Mover,
+    volumes: &Informer<PersistentVolume>,
+    before: &HashMap<String, Instant>,
+) -> HashMap<String, Instant> {
+    let (context, mut left_over) = (&mover.context, HashMap::new());
+    let mut names = on_disk(context, "", |copies, _| copies.names()).await.ok().flatten().unwrap_or_default();
+    names.extend(context.provision.standbys.incoming.lock().keys().cloned());
+    names.sort();
+    names.dedup();
+    for name in names.into_iter().filter(|name| volumes.get("", name).is_none()) {
+        // A primary that has died after a handover leaves its session open, and the copy locked.
+        let Incoming { over, generation, .. } = session(context, &name);
+        if mover.volumes.get("", &name).is_some_and(|own| state(&own).generation() > generation) {
+            over.cancel();
+        }
+        let mut due = before.get(&name).copied().unwrap_or(Instant::now() + ERASE_AFTER);
+        if due <= Instant::now() {
+            due = Instant::now() + ERASE_AGAIN;
+            if let Err(error) = erase(context, &name).await {
+                tracing::warn!(volume = name, %error, "cannot erase a standby copy, trying again");
+            }
+        }
+        left_over.insert(name, due);
+    }
+    left_over
+}
+
+async fn erase(context: &Context, name: &str) -> Result<(), BoxError> {
+    let volume = state(&fetch(&context.client, name).await?.unwrap_or_default());
+    let has_image = on_disk(context, name, |copies, name| copies.0.has_volume(name)).await?;
+    // A primary without its image is handing over, or has yet to activate this very copy.
+    if volume.standby() == Some(&context.node.name) || (volume.node == context.node.name && !has_image) {
+        return Ok(());
+    }
+    context.provision.standbys.incoming.lock().remove(name).unwrap_or_default().over.cancel();
+    Ok(on_disk(context, name, |copies, name| copies.erase(name)).await?)
+}

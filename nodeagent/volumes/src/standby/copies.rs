@@ -1,0 +1,112 @@
+//! The copies that a node keeps as a standby. One without a [`Record`] is not whole, and only saves the primary some sending.
+
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::PathBuf;
+
+use keelson_files::Durable;
+use keelson_standby::replica::{self, Holding, Record};
+use keelson_standby::{Failover, Verdict, Volume};
+use xattr::FileExt as _;
+
+use super::journal::{self, read_record, write_record};
+use crate::sized::pool::{self, STANDBYS};
+use crate::sized::{Images, Slot};
+use crate::untrusted::if_found;
+
+/// The attribute of a volume's image that has the generation at which it ceased to be a standby's copy.
+const GENERATION: &str = "user.keelson.generation";
+
+pub(super) fn generation_of(image: &File) -> io::Result<u64> {
+    Ok(image.get_xattr(GENERATION)?.and_then(|text| serde_json::from_slice(&text).ok()).unwrap_or(0))
+}
+
+/// A copy's directory, which no other thread or process changes, and which has no journal at first.
+pub(super) struct Locked {
+    pub directory: PathBuf,
+    _lock: File,
+}
+
+#[derive(Clone, Copy)]
+pub struct Copies<'a>(pub &'a Images);
+
+impl Copies<'_> {
+    /// Lists the volumes of which there is a copy. Returns `None` if the node has never been in a pair.
+    pub fn names(self) -> io::Result<Option<Vec<String>>> {
+        let directory = self.0.pool.root()?.map(|root| root.join(STANDBYS)).filter(|directory| directory.exists());
+        directory.map(|directory| pool::names_in(&directory)).transpose()
+    }
+
+    pub(super) fn lock(self, name: &str) -> io::Result<Locked> {
+        self.0.pool.create()?;
+        let directory = self.0.directory(&Slot::Standby(name.to_owned()))?.ok_or(io::ErrorKind::InvalidInput)?;
+        Durable.create_directory(&directory, 0o700)?;
+        let lock = pool::lock(&directory)?;
+        // The earlier holder may have activated or erased it.
+        if directory.metadata()?.ino() != lock.metadata()?.ino() {
+            return Err(io::ErrorKind::NotFound.into());
+        }
+        journal::recover(&directory).map(|()| Locked { directory, _lock: lock })
+    }
+
+    fn whole(self, name: &str) -> io::Result<Option<(File, Record)>> {
+        let Some((image, _)) = self.0.find(&Slot::Standby(name.to_owned()))? else { return Ok(None) };
+        Ok(read_record(&image)?.map(|record| (image, record)))
+    }
+
+    /// Returns what the disk has of a volume. Unless the copy is locked, its record may be one update behind.
+    pub fn holding(self, name: &str) -> io::Result<Holding> {
+        let image = self.0.find(&Slot::Volume(name.to_owned()))?;
+        let image_generation = image.map(|(image, _)| generation_of(&image)).transpose()?;
+        Ok(Holding { record: self.whole(name)?.map(|(_, record)| record), proof: None, image_generation })
+    }
+
+    /// Waits for the end of the group's session, decides on a failover, and seals the copies if it may happen.
+    pub fn decide(
+        self,
+        failover: &Failover,
+        group: &[Volume],
+        proofs: &[Option<replica::Proof>],
+        now: std::time::Duration,
+    ) -> io::Result<Verdict> {
+        let (mut locks, mut holdings) = (Vec::new(), Vec::new());
+        for (member, &proof) in group.iter().zip(proofs) {
+            locks.push(self.lock(&member.name)?);
+            holdings.push(Holding { proof, ..self.holding(&member.name)? });
+        }
+        let verdict = replica::verdict(failover, group, &holdings, now);
+        for member in group.iter().filter(|_| verdict.outcome.is_ok()) {
+            if let Some((image, record)) = self.whole(&member.name)? {
+                write_record(&image, Some(&record.sealed(failover.generation)))?;
+            }
+        }
+        Ok(verdict)
+    }
+
+    /// Makes the copy the volume's image, if the volume has been switched to it. A copy from before a growth gets this `length`.
+    pub fn activate(self, volume: &Volume, node: &str, length: u64) -> io::Result<()> {
+        let name = &volume.name;
+        let chosen = || io::Result::Ok(self.whole(name)?.filter(|(_, it)| replica::may_activate(volume, node, it)));
+        if chosen()?.is_none() || self.0.has_volume(name)? {
+            return Ok(());
+        }
+        let (Some(locked), Some((image, _))) = (if_found(self.lock(name))?, chosen()?) else { return Ok(()) };
+        image.set_len(image.metadata()?.len().max(length))?;
+        image.set_xattr(GENERATION, volume.generation().to_string().as_bytes())?;
+        pool::sync(&image)?;
+        Durable.rename(&locked.directory, &self.0.pool.create()?.join(name))
+    }
+
+    /// Erases a copy that no volume asks for, unless it may be the only one.
+    pub fn erase(self, name: &str) -> io::Result<()> {
+        let locked = self.lock(name)?;
+        if replica::may_erase(&self.holding(name)?) {
+            let image = pool::image_in(&locked.directory)?;
+            Durable.remove(&locked.directory)?;
+            // XFS would free the blocks only some time after the last close.
+            image.map_or(Ok(()), |(image, _)| image.set_len(0))?;
+        }
+        Ok(())
+    }
+}

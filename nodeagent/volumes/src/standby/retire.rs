@@ -1,0 +1,64 @@
+//! What becomes of a primary's image when the standby has taken its place. No pod may have the volume.
+
+use std::fs::File;
+use std::io;
+
+use jiff::Timestamp;
+use keelson_files::Durable;
+use keelson_objects::storage::sized::Mode;
+use keelson_standby::replica::Record;
+use keelson_standby::{SetAside, Volume, primary};
+
+use super::copies::{Copies, Locked, generation_of};
+use super::journal::write_record;
+use crate::moves::{Departure, Transit};
+use crate::sized::snapshots::Facts;
+use crate::sized::{Images, Slot, extents, pool};
+
+/// Gives up the images of a group whose standby has had the last update, calls `on_commit`, and keeps them as whole copies.
+pub fn hand_over(images: &Images, group: &[Volume], generation: u64, on_commit: impl FnOnce()) -> io::Result<()> {
+    let (transit, time, mut left) = (Transit::new(&images.pool.create()?), Timestamp::now().as_second(), Vec::new());
+    for Volume { name, uid, pair, .. } in group {
+        let found = pair.clone().zip(images.find(&Slot::Volume(name.clone()))?);
+        let ((pair, image), locked) = (found.ok_or(io::ErrorKind::NotFound)?, Copies(images).lock(name)?);
+        images.detach(name)?;
+        transit.leave(name, uid, &Departure { generation, to: pair.node })?;
+        let (uid, pair, instant) = (uid.clone(), pair.id, generation);
+        left.push((locked, image, Record { uid, pair, generation, instant, time, handover: None, seal: None }));
+    }
+    on_commit();
+    left.iter().try_for_each(|(locked, (image, mode), record)| seed(locked, image, *mode, Some(record)))
+}
+
+/// Makes the image of a volume that has failed over the snapshot with this ID. The API server has just shown another node as its primary.
+pub fn set_aside(images: &Images, order: &SetAside, id: &str) -> io::Result<()> {
+    let (name, root) = (&order.volume, images.pool.create()?);
+    let target = images.directory(&Slot::Snapshot(id.to_owned()))?.ok_or(io::ErrorKind::InvalidInput)?;
+    let Some((image, mode)) = images.find(&Slot::Volume(name.clone()))? else { return Ok(()) };
+    if !primary::must_set_aside(order, generation_of(&image)?, false) {
+        return Ok(());
+    }
+    let locked = Copies(images).lock(name)?;
+    let time = image.metadata()?.modified()?.try_into().unwrap_or_default();
+    Facts { time, capacity: order.capacity }.write(&image)?;
+    let departure = Departure { generation: order.generation, to: order.to.clone() };
+    Transit::new(&root).note_departure(name, &order.uid, &departure)?;
+    Durable.create_directory(target.parent().unwrap_or(&root), 0o700)?;
+    images.detach_to(name, &target)?;
+    // A snapshot is never written to, so it needs no preallocated blocks.
+    for window in extents::windows(image.metadata()?.len()) {
+        let mut unused = extents::map(&image, window)?.into_iter().filter(|extent| !extent.is_written);
+        unused.try_for_each(|extent| extents::punch(&image, extent.range))?;
+    }
+    seed(&locked, &image, mode, None)
+}
+
+/// Makes a reflink of the image the node's copy, so that the new primary sends only what differs. The image itself will not do: a mount
+/// in another namespace can still write to it.
+fn seed(locked: &Locked, image: &File, mode: Mode, record: Option<&Record>) -> io::Result<()> {
+    let (copy, path) = (pool::draft(&locked.directory)?, locked.directory.join(pool::file_name(mode)));
+    extents::share(image, &copy, 0..image.metadata()?.len())?;
+    write_record(&copy, record)?;
+    Durable.remove(&path)?;
+    pool::link(&copy, &path)
+}

@@ -1,0 +1,153 @@
+//! Takes snapshots of a group, and sends what the standby lacks of them.
+
+use std::io::{self, BufWriter, Write as _};
+use std::ops::Range;
+use std::os::unix::fs::FileExt as _;
+use std::os::unix::net::UnixStream;
+use std::time::Duration;
+
+use keelson_copier::frame;
+
+use super::copies::generation_of;
+use super::protocol::{COMPARED_BYTES, Command, FRAME_BYTES, Image, Message, Notice, PIECE_BYTES, Piece, checksums};
+use crate::agent::{Request, ask};
+use crate::kernel::{drop_cache, prefetch, yielding};
+use crate::moves::protocol::{Checksummer, Reply};
+use crate::sized::mirror::{self, Mirror};
+use crate::sized::{Images, Slot, extents};
+
+const MAX_PAUSE: Duration = Duration::from_secs(3);
+const MAX_UNSYNCED_BYTES: u64 = 64 << 20;
+const PREFETCHED_PIECES: usize = 256;
+
+/// Opens a session, and sends an update for each command of the agent.
+pub fn serve(images: &Images, names: Vec<String>, peer: &UnixStream, agent: &UnixStream) -> io::Result<()> {
+    let (key, mut announced) = (rand::random(), Vec::new());
+    for name in &names {
+        let found = images.find(&Slot::Volume(name.clone()))?;
+        let (image, _) = found.ok_or_else(|| io::Error::other(format!("{name} has no image on its node")))?;
+        announced.push(Image { length: image.metadata()?.len(), generation: generation_of(&image)? });
+    }
+    let lengths = announced.iter().map(|image| image.length).collect();
+    let mut sender = Sender { peer, agent, checksummer: Checksummer::new(&key), names, lengths, mirrors: Vec::new() };
+    sender.ask(&Message::Begin { key, images: announced })?;
+    for name in &sender.names {
+        sender.mirrors.push(Mirror::new(images, name)?.tracking());
+    }
+    yielding(|| (0..sender.names.len()).try_for_each(|member| sender.compare(member)))?;
+    // The first update gives all copies the record of one instant, also if none of them differs.
+    let mut is_first = true;
+    while let Ok((Command { handover }, _)) = frame::read(agent) {
+        let notice = sender.update(handover, is_first)?;
+        is_first &= notice == Notice::Skipped;
+        frame::write(agent, &notice, &[])?;
+    }
+    Ok(())
+}
+
+struct Sender<'a> {
+    peer: &'a UnixStream,
+    agent: &'a UnixStream,
+    checksummer: Checksummer,
+    names: Vec<String>,
+    lengths: Vec<u64>,
+    mirrors: Vec<Mirror>,
+}
+
+impl Sender<'_> {
+    fn ask(&self, message: &Message) -> io::Result<()> {
+        frame::write(self.peer, message, &[])?;
+        self.read_reply().map(drop)
+    }
+
+    fn read_reply(&self) -> io::Result<Vec<u8>> {
+        let (reply, payload) = frame::read::<Reply>(self.peer)?;
+        reply.map(|()| payload).map_err(|why| io::Error::other(format!("on the standby: {why:.300}")))
+    }
+
+    /// Notes as changed all pieces in which the standby's copy differs from the mirror. Both nodes read at the same time.
+    fn compare(&self, member: usize) -> io::Result<()> {
+        let (mirror, total) = (&self.mirrors[member], self.lengths[member]);
+        for range in extents::split(0..total, COMPARED_BYTES) {
+            frame::write(self.peer, &Message::Compare { member, range: range.clone() }, &[])?;
+            let (own, theirs) = (checksums(&self.checksummer, &mirror.copy, range.clone())?, self.read_reply()?);
+            let (mut own, mut theirs) = (own.chunks(16), theirs.chunks(16));
+            mirror.note_changes(extents::split(range, PIECE_BYTES).filter(|_| own.next() != theirs.next()));
+            frame::write(self.agent, &Notice::Progress { sent: 0, total }, &[])?;
+        }
+        Ok(())
+    }
+
+    fn update(&self, handover: Option<u64>, is_first: bool) -> io::Result<Notice> {
+        self.ask(&Message::Open)?;
+        match self.take_snapshot() {
+            Err(error) if error.kind() == io::ErrorKind::TimedOut => return Ok(Notice::Skipped),
+            taken => taken?,
+        }
+        for (mirror, length) in self.mirrors.iter().zip(&self.lengths) {
+            // The standby learns of a new capacity from the API server, when a session begins.
+            if mirror.copy.metadata()?.len() != *length {
+                return Err(io::Error::other("the volume has grown"));
+            }
+        }
+        let changes = Vec::from_iter(self.mirrors.iter().map(Mirror::take_changes));
+        if !is_first && handover.is_none() && changes.iter().all(Vec::is_empty) {
+            return self.ask(&Message::Unchanged).map(|()| Notice::Updated(0));
+        }
+        let bytes = Vec::from_iter(changes.iter().map(|ranges| pieces(ranges).map(|it| framed(&it)).sum::<u64>()));
+        let total = bytes.iter().sum();
+        self.ask(&Message::Update { bytes, handover })?;
+        self.send_changes(&changes, total)?;
+        self.ask(&Message::Commit).map(|()| Notice::Updated(total))
+    }
+
+    /// Makes the mirrors equal their volumes at one instant. Pods are paused only if they never stop writing for a whole round.
+    fn take_snapshot(&self) -> io::Result<()> {
+        if mirror::is_settled(&self.mirrors)? {
+            return Ok(());
+        }
+        mirror::approach(&self.mirrors)?;
+        if mirror::is_settled(&self.mirrors)? {
+            return self.mirrors[0].check_room();
+        }
+        ask::<()>(self.agent, &Request::Hold(self.names.clone()))?;
+        let settled = mirror::settle(self.agent, &self.mirrors, MAX_PAUSE);
+        ask::<()>(self.agent, &Request::End).and(settled.map(drop))
+    }
+
+    fn send_changes(&self, changes: &[Vec<Range<u64>>], total: u64) -> io::Result<()> {
+        let (mut peer, mut block) = (BufWriter::with_capacity(64 << 10, self.peer), vec![0; PIECE_BYTES as usize]);
+        let (mut sent, mut synced) = (0, 0);
+        for (member, (Mirror { copy, .. }, ranges)) in self.mirrors.iter().zip(changes).enumerate() {
+            let mut ahead = pieces(ranges);
+            for (index, range) in pieces(ranges).enumerate() {
+                if index % PREFETCHED_PIECES == 0 {
+                    ahead.by_ref().take(PREFETCHED_PIECES).try_for_each(|range| prefetch(copy, range))?;
+                    frame::write(self.agent, &Notice::Progress { sent, total }, &[])?;
+                }
+                let data = &mut block[..(range.end - range.start) as usize];
+                copy.read_exact_at(data, range.start)?;
+                let piece = Piece { offset: range.start, checksum: self.checksummer.sum(data) };
+                peer.write_all(&frame::head(&Message::Data { member, piece }, data.len())?)?;
+                peer.write_all(data)?;
+                sent += framed(&range);
+                if sent - synced >= MAX_UNSYNCED_BYTES {
+                    peer.flush()?;
+                    self.ask(&Message::Sync)?;
+                    synced = sent;
+                }
+            }
+            // Sharing a range has to drop its cached pages, and the volume's writes would wait for that.
+            drop_cache(copy)?;
+        }
+        peer.flush()
+    }
+}
+
+fn pieces(ranges: &[Range<u64>]) -> impl Iterator<Item = Range<u64>> {
+    ranges.iter().flat_map(|range| extents::split(range.clone(), PIECE_BYTES))
+}
+
+fn framed(piece: &Range<u64>) -> u64 {
+    piece.end - piece.start + FRAME_BYTES
+}

@@ -1,0 +1,162 @@
+//! Sessions between two real disks, for the group of the block volumes `v` and `w`.
+
+use std::io;
+use std::os::unix::fs::FileExt as _;
+use std::os::unix::net::UnixStream;
+use std::time::Duration;
+
+use keelson_copier::frame;
+use keelson_objects::storage::moves::Arrival;
+use keelson_standby::replica::{self, Grant};
+use keelson_standby::{Pair, SetAside, Volume, controller};
+
+use super::journal::{self, Journal};
+use super::protocol::{Image, Message, Piece};
+use super::{Command, Copies, Notice, Role, serve, set_aside};
+use crate::moves::protocol::{Checksummer, Reply};
+use crate::sized::Slot;
+use crate::sized::tests::{BLOCK, Node};
+
+const NAMES: [&str; 2] = ["v", "w"];
+const KEY: [u8; 16] = [0; 16];
+
+fn group() -> [Volume; 2] {
+    let pair = Some(Pair { id: "p".into(), node: "b".into(), members: NAMES.map(String::from).into() });
+    NAMES.map(|name| Volume { name: name.into(), node: "a".into(), pair: pair.clone(), ..Volume::default() })
+}
+
+fn grants() -> Vec<Grant> {
+    replica::authorize(&group(), "a", "b", "p").unwrap()
+}
+
+fn write(node: &Node, name: &str, offset: u64, data: &[u8]) {
+    node.images.find(&Slot::Volume(name.into())).unwrap().unwrap().0.write_all_at(data, offset).unwrap();
+}
+
+fn read(node: &Node, slot: fn(String) -> Slot) -> [Vec<u8>; 2] {
+    NAMES.map(|name| {
+        let mut content = vec![0; BLOCK.capacity as usize];
+        node.images.find(&slot(name.into())).unwrap().unwrap().0.read_exact_at(&mut content, 0).unwrap();
+        content
+    })
+}
+
+/// Runs a copier while `work` has its agent's socket.
+fn with_copier<T>(node: &Node, role: &Role, peer: UnixStream, work: impl FnOnce(UnixStream) -> T) -> T {
+    let (agent, to_agent) = UnixStream::pair().unwrap();
+    frame::write(&agent, role, &[]).unwrap();
+    std::thread::scope(|scope| {
+        scope.spawn(move || serve(&node.images, peer, &to_agent));
+        work(agent)
+    })
+}
+
+fn with_receiver<T>(node: &Node, work: impl FnOnce(UnixStream) -> T) -> T {
+    let (near, far) = UnixStream::pair().unwrap();
+    let role = Role::Receive(grants().into_iter().map(|grant| (grant, BLOCK)).collect());
+    with_copier(node, &role, far, |_agent| work(near))
+}
+
+/// `work` gets a function that makes an update. A request for a pause fails the test.
+fn session<T>(from: &Node, to: &Node, work: impl FnOnce(&dyn Fn() -> Notice) -> T) -> T {
+    let update = |agent: &UnixStream| {
+        let _ = frame::write(agent, &Command { handover: None }, &[]);
+        let mut notices = std::iter::repeat_with(|| frame::read(agent).unwrap().0);
+        notices.find(|notice| !matches!(notice, Notice::Progress { .. })).unwrap()
+    };
+    let role = Role::Send(NAMES.map(String::from).into());
+    with_receiver(to, |peer| with_copier(from, &role, peer, |agent| work(&|| update(&agent))))
+}
+
+fn synced_pair() -> (Node, Node) {
+    let (a, b) = (Node::new("xfs"), Node::new("ext4"));
+    for name in NAMES {
+        a.images.create(name, BLOCK).unwrap();
+        write(&a, name, 0, &vec![1; 4 << 20]);
+    }
+    assert!(matches!(session(&a, &b, |update| update()), Notice::Updated(_)));
+    (a, b)
+}
+
+#[test]
+fn only_changes_are_sent_and_an_idle_group_is_not_written() {
+    let (a, b) = synced_pair();
+    write(&a, "v", 5, b"between two sessions");
+    session(&a, &b, |update| {
+        for round in 0..8 {
+            assert!(matches!(update(), Notice::Updated(1..500_000)));
+            assert!(read(&a, Slot::Volume) == read(&b, Slot::Standby));
+            let before = Copies(&b.images).holding("v").unwrap();
+            assert_eq!(update(), Notice::Updated(0));
+            assert_eq!(Copies(&b.images).holding("v").unwrap(), before);
+            NAMES.iter().for_each(|name| write(&a, name, round * 999_999, &[2; 9000]));
+        }
+    });
+}
+
+#[test]
+fn a_crash_at_any_step_of_an_update_leaves_one_instant() -> io::Result<()> {
+    let (_a, b) = synced_pair();
+    for steps in 1..=5 {
+        let (before, data) = (read(&b, Slot::Standby)[0][0], [10 + steps as u8]);
+        let directories = NAMES.map(|name| Copies(&b.images).lock(name).unwrap().directory);
+        for (directory, grant) in directories.iter().zip(grants()).take(steps) {
+            let mut journal = Journal::new(&b.images.pool, &(grant.record(steps as u64, 0, None), KEY), 999)?;
+            journal.append(&Piece { offset: 0, checksum: Checksummer::new(&KEY).sum(&data) }, &data)?;
+            journal.prepare(directory)?;
+        }
+        if steps >= 3 {
+            journal::commit(&directories[0], steps as u64)?;
+            directories.iter().take(steps - 3).try_for_each(|directory| journal::recover(directory))?;
+        }
+        // The pool loses what is not synced, and is mounted again at its next use.
+        b.shell("xfs_io -x -c shutdown disk/volumes/.sized/pool");
+        let failover = controller::mark(&group(), None, 1);
+        assert!(Copies(&b.images).decide(&failover, &group(), &[None; 2], Duration::ZERO)?.outcome.is_ok());
+        assert_eq!(read(&b, Slot::Standby).map(|content| content[0]), [if steps < 3 { before } else { data[0] }; 2]);
+    }
+    Ok(())
+}
+
+#[test]
+fn an_update_that_leaves_its_copies_changes_nothing() {
+    let (a, b) = synced_pair();
+    for (member, offset) in [(2, 0), (0, BLOCK.capacity), (0, u64::MAX), (1, 0)] {
+        with_receiver(&b, |peer| {
+            let images = NAMES.map(|_| Image { length: BLOCK.capacity, generation: 0 }).into();
+            let checksum = Checksummer::new(&KEY).sum(b"x");
+            let data = |member, offset| Message::Data { member, piece: Piece { offset, checksum } };
+            let (begin, update) =
+                (Message::Begin { key: KEY, images }, Message::Update { bytes: vec![999, 0], handover: None });
+            for message in [begin, Message::Open, update, data(0, 0), data(member, offset), Message::Commit] {
+                frame::write(&peer, &message, &[b"x"]).unwrap();
+            }
+            assert_eq!([(); 4].map(|()| frame::read::<Reply>(&peer).unwrap().0.is_ok()), [true, true, true, false]);
+        });
+    }
+    assert!(read(&a, Slot::Volume) == read(&b, Slot::Standby));
+}
+
+#[test]
+fn after_a_failover_the_old_primary_is_refused_and_its_data_is_set_aside() -> io::Result<()> {
+    let (a, b) = synced_pair();
+    let is_refused = |from, to, text| matches!(session(from, to, |it| it()), Notice::Failed(why) if why.contains(text));
+    let copied = read(&a, Slot::Volume);
+    write(&a, "w", 0, b"newer");
+    let newer = read(&a, Slot::Volume);
+    Copies(&b.images).decide(&controller::mark(&group(), None, 7), &group(), &[None; 2], Duration::ZERO)?;
+    assert!(is_refused(&a, &b, "sealed"));
+    for volume in group() {
+        Copies(&b.images).erase(&volume.name)?;
+        Copies(&b.images).activate(&volume.switched("b", Arrival { generation: 7, at: 0 }), "b", 0)?;
+    }
+    assert!(is_refused(&a, &b, "not set aside") && is_refused(&b, &a, "not set aside"));
+    for name in NAMES {
+        let order = SetAside { volume: name.into(), uid: String::new(), capacity: 0, to: "b".into(), generation: 7 };
+        [&a, &b].iter().try_for_each(|node| set_aside(&node.images, &order, name))?;
+        assert!(!a.images.attach(name, BLOCK.mode)?);
+    }
+    assert!(matches!(session(&b, &a, |update| update()), Notice::Updated(1..100_000)));
+    assert!(read(&a, Slot::Standby) == copied && read(&a, Slot::Snapshot) == newer);
+    Ok(())
+}

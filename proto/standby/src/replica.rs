@@ -1,0 +1,186 @@
+//! The decisions of the standby's agent. Each `now` is its CLOCK_BOOTTIME.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::primary;
+use crate::state::{CURRENT_WITHIN, Failover, Freshness, Loss, Report, Stage, Verdict, Volume, common_pair};
+
+/// It is on disk with each whole copy.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Record {
+    pub uid: String,
+    pub pair: String,
+    /// The generation of the primary that has sent the copy.
+    pub generation: u64,
+    /// A random value, which the copies of one instant share.
+    pub instant: u64,
+    /// That instant, in seconds since the epoch.
+    pub time: i64,
+    /// The generation of the move for which this was the last update.
+    pub handover: Option<u64>,
+    /// The generation of the last failover that the standby has agreed to.
+    pub seal: Option<u64>,
+}
+
+/// The copy has all that the primary of this generation wrote before `at`. It is kept in memory, so a restart loses it.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Proof {
+    pub generation: u64,
+    pub at: Duration,
+    /// The same moment, in seconds since the epoch.
+    pub time: i64,
+}
+
+/// What a node has of one volume.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Holding {
+    pub record: Option<Record>,
+    pub proof: Option<Proof>,
+    /// If the node has the volume's image itself, this is the generation with which it got that.
+    pub image_generation: Option<u64>,
+}
+
+/// The right to update one copy, as the API server showed it when the session began.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Grant {
+    pub name: String,
+    pub uid: String,
+    pub pair: String,
+    pub generation: u64,
+    /// Seals up to this generation are void.
+    pub settled: u64,
+}
+
+/// Returns a grant for each member if `caller` is the group's primary, `node` is its standby, and `id` is that of their pair.
+pub fn authorize(group: &[Volume], caller: &str, node: &str, id: &str) -> Option<Vec<Grant>> {
+    primary::duty(group, caller)?;
+    common_pair(group).filter(|pair| pair.node == node && pair.id == id)?;
+    let settled = group.iter().map(Volume::settled_generation).max()?;
+    let grant = |member: &Volume| Grant {
+        name: member.name.clone(),
+        uid: member.uid.clone(),
+        pair: id.to_owned(),
+        generation: member.generation(),
+        settled,
+    };
+    Some(group.iter().map(grant).collect())
+}
+
+/// Fails if the disk shows that the grant is outdated. The copy must stay locked from this check until its last update.
+pub fn accepts(grant: &Grant, holding: &Holding) -> Result<(), &'static str> {
+    if holding.image_generation.is_some() {
+        return Err("the node has an image of the volume that is not set aside");
+    }
+    match holding.record.as_ref().filter(|record| record.uid == grant.uid && record.pair == grant.pair) {
+        Some(record) if record.seal > Some(grant.settled) => Err("the copy is sealed for a failover"),
+        Some(record) if record.generation > grant.generation => Err("the copy is from a later primary"),
+        _ => Ok(()),
+    }
+}
+
+impl Grant {
+    /// Returns the record that an update leaves.
+    pub fn record(&self, instant: u64, time: i64, handover: Option<u64>) -> Record {
+        let (uid, pair) = (self.uid.clone(), self.pair.clone());
+        Record { uid, pair, generation: self.generation, instant, time, handover, seal: None }
+    }
+}
+
+impl Record {
+    /// A stale cache can show an earlier failover again, so a seal never goes back.
+    pub fn sealed(self, generation: u64) -> Record {
+        Record { seal: self.seal.max(Some(generation)), ..self }
+    }
+}
+
+impl Holding {
+    /// Returns the record if the node has a whole copy of the volume, and no image is in its way.
+    fn record_of(&self, volume: &Volume) -> Option<&Record> {
+        self.record.as_ref().filter(|record| record.uid == volume.uid && self.image_generation.is_none())
+    }
+
+    fn proof_of(&self, volume: &Volume) -> Option<Proof> {
+        self.record_of(volume).and(self.proof).filter(|proof| proof.generation == volume.generation())
+    }
+
+    /// Returns for how long the primary may have written what the copy lacks, if that is known.
+    pub fn lag(&self, volume: &Volume, now: Duration) -> Option<Duration> {
+        now.checked_sub(self.proof_of(volume)?.at)
+    }
+
+    /// Returns from when the copy is.
+    pub fn time(&self, volume: &Volume) -> Option<i64> {
+        self.proof_of(volume).map(|proof| proof.time).or(self.record_of(volume).map(|record| record.time))
+    }
+
+    fn is_ahead_of(&self, volume: &Volume) -> bool {
+        self.image_generation > Some(volume.generation())
+    }
+}
+
+/// Returns the failover that waits for the standby's verdict, if this is its leader.
+pub fn awaited(volume: &Volume) -> Option<&Failover> {
+    let decided = volume.report.as_ref().and_then(|report| Some(report.verdict.as_ref()?.generation));
+    let failover = volume.failover.as_ref().filter(|_| volume.is_leader())?;
+    (failover.stage == Stage::Stopped && decided != Some(failover.generation)).then_some(failover)
+}
+
+/// Decides on an [`awaited`] failover, while no session runs. There is one holding for each member, and `now` was read after the
+/// failover was seen. Each record must be [`Record::sealed`] on disk before a consent is reported.
+pub fn verdict(failover: &Failover, group: &[Volume], holdings: &[Holding], now: Duration) -> Verdict {
+    let Failover { generation, max_loss, .. } = *failover;
+    let check = |loss: Loss| match (max_loss, loss.at_most) {
+        (Some(_), None) => Err("its standby does not know how old its copy is".to_owned()),
+        (Some(limit), Some(lost)) if lost > limit => {
+            Err(format!("the writes of up to {}s would be lost, and the limit is {limit:?}", lost.as_secs() + 1))
+        }
+        _ => Ok(loss),
+    };
+    let loss = loss(group, holdings, now).ok_or_else(|| "its standby has no whole copy".to_owned());
+    Verdict { generation, max_loss, outcome: loss.and_then(check) }
+}
+
+/// Returns `None` unless there are copies of all members, of one instant.
+fn loss(group: &[Volume], holdings: &[Holding], now: Duration) -> Option<Loss> {
+    common_pair(group).filter(|_| group.len() == holdings.len())?;
+    if group.iter().zip(holdings).all(|(member, holding)| holding.is_ahead_of(member)) {
+        // Generations count microseconds.
+        return Some(Loss { since: (holdings[0].image_generation? / 1_000_000).cast_signed(), at_most: None });
+    }
+    let instant = holdings[0].record.as_ref()?.instant;
+    let (mut since, mut longest) = (i64::MAX, Some(Duration::ZERO));
+    for (member, holding) in group.iter().zip(holdings) {
+        holding.record_of(member).filter(|record| record.instant == instant)?;
+        since = since.min(holding.time(member)?);
+        longest = longest.zip(holding.lag(member, now)).map(|(longest, lag)| longest.max(lag));
+    }
+    // The clock may be a tenth slow.
+    Some(Loss { since, at_most: longest.map(|lag| lag + lag / 9) })
+}
+
+/// Returns what the volume's report should be.
+pub fn report(volume: &Volume, holding: &Holding, now: Duration) -> Report {
+    let freshness = match holding.time(volume) {
+        _ if holding.is_ahead_of(volume) => Freshness::Ahead,
+        None => Freshness::Missing,
+        Some(_) if holding.lag(volume, now).is_some_and(|lag| lag <= CURRENT_WITHIN) => Freshness::Current,
+        Some(since) => Freshness::Behind { since },
+    };
+    // A refusal stands until the copy's state changes, as it does when updates arrive again.
+    let earlier = volume.report.as_ref().filter(|it| volume.failover.is_some() || it.freshness == freshness);
+    Report { freshness, verdict: earlier.and_then(|report| report.verdict.clone()) }
+}
+
+/// Returns true if the copy with this record is the one to which the volume has been switched.
+pub fn may_activate(volume: &Volume, node: &str, record: &Record) -> bool {
+    volume.node == node
+        && record.uid == volume.uid
+        && [record.handover, record.seal].contains(&Some(volume.generation()))
+}
+
+/// Returns true if a copy that no volume asks for may be erased. One that a volume may have been switched to can be the only one.
+pub fn may_erase(holding: &Holding) -> bool {
+    holding.image_generation.is_some() || holding.record.as_ref().is_none_or(|it| it.handover.or(it.seal).is_none())
+}

@@ -1,0 +1,59 @@
+//! How a volume's standby is shown to people.
+
+use std::fmt;
+use std::time::Duration;
+
+use keelson_formats::durations;
+use keelson_objects::fencing::FENCE;
+use keelson_objects::meta;
+use serde::Serialize;
+use serde_json::Value;
+
+use crate::state::{CURRENT_WITHIN, Freshness, UNPLACED, Volume};
+
+#[derive(Clone, Debug, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Summary {
+    pub node: Option<String>,
+    pub is_current: bool,
+    /// The most that the copy is behind, if there is one and that is known.
+    pub lag_seconds: Option<u64>,
+    /// The lag, or why there is none, in a few words.
+    pub state: String,
+}
+
+impl Summary {
+    /// Returns `None` for a volume that has asked for no standby. `find_node` returns a Node that the user may read.
+    pub fn of(object: &Value, find_node: impl FnOnce(&str) -> Option<Value>, now: i64) -> Option<Summary> {
+        let volume = Volume::of_value(object);
+        let Some(node) = volume.standby() else {
+            let state = meta::annotation(object, UNPLACED)?.to_owned();
+            return Some(Summary { node: None, is_current: false, lag_seconds: None, state });
+        };
+        // A node that is down cannot take its last report back.
+        let is_down = find_node(node).is_some_and(|node| !is_up(&node));
+        let (lag_seconds, state) = match volume.freshness() {
+            _ if is_down => (None, "node down".to_owned()),
+            Freshness::Missing => (None, "no copy yet".to_owned()),
+            Freshness::Ahead => (None, "newer than the volume".to_owned()),
+            Freshness::Current => (Some(CURRENT_WITHIN.as_secs()), format!("<{CURRENT_WITHIN:?} behind")),
+            Freshness::Behind { since } => {
+                let lag = now.saturating_sub(since).clamp(0, i32::MAX.into()).unsigned_abs();
+                (Some(lag), format!("{} behind", durations::text(Duration::from_secs(lag))))
+            }
+        };
+        let is_current = !is_down && volume.freshness() == Freshness::Current;
+        Some(Summary { node: Some(node.to_owned()), is_current, lag_seconds, state })
+    }
+}
+
+impl fmt::Display for Summary {
+    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(to, "{} ({})", self.node.as_deref().unwrap_or("no node"), self.state)
+    }
+}
+
+fn is_up(node: &Value) -> bool {
+    let mut conditions = node["status"]["conditions"].as_array().into_iter().flatten();
+    meta::annotation(node, FENCE).is_none() && conditions.any(|it| it["type"] == "Ready" && it["status"] == "True")
+}

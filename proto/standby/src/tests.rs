@@ -1,0 +1,129 @@
+//! Takes a group of two volumes through failovers, by the planners alone.
+
+use std::time::Duration;
+
+use keelson_objects::storage::moves::Arrival;
+
+use crate::controller::{Health, Situation, Step, mark, next_step};
+use crate::replica::{self, Grant, Holding, Proof};
+use crate::*;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+struct World {
+    situation: Situation,
+    grants: Vec<Grant>,
+    holdings: Vec<Holding>,
+    now: Duration,
+}
+
+impl World {
+    /// The primary `a` is fenced, and the copies on `b` are 30 seconds old.
+    fn new() -> World {
+        let pair = Pair { id: "p".into(), node: "b".into(), members: vec!["data".into(), "log".into()] };
+        let report = Some(Report { freshness: Freshness::Current, verdict: None });
+        let volume = Volume { node: "a".into(), pair: Some(pair.clone()), report, ..Volume::default() };
+        let group = Vec::from_iter(pair.members.into_iter().map(|name| Volume { name, ..volume.clone() }));
+        let grants = replica::authorize(&group, "a", "b", "p").unwrap();
+        let proof = Some(Proof { generation: 0, at: Duration::ZERO, time: 0 });
+        let holding = Holding { record: Some(grants[0].record(7, 0, None)), proof, image_generation: None };
+        let (primary, max_loss) = (Health::Fenced, Some(60 * SECOND));
+        let situation =
+            Situation { group, primary, is_in_use: false, is_fresh: true, max_loss, is_tied: false, now: 0 };
+        World { situation, grants, holdings: vec![holding; 2], now: 30 * SECOND }
+    }
+
+    fn step(&mut self, index: usize) {
+        let step = next_step(&self.situation.group[index], &self.situation);
+        let group = &mut self.situation.group;
+        match step {
+            Step::Mark(member, failover) => group[member].failover = Some(failover),
+            Step::Unmark => group[index].failover = None,
+            Step::Abandon(abandoned) => (group[index].failover, group[index].abandoned) = (None, Some(abandoned)),
+            Step::Switch { member, to, generation, .. } => {
+                group[member] = group[member].switched(&to, Arrival { generation, at: 0 });
+            }
+            Step::SetAside(_) => group[index].superseded = None,
+            Step::Nothing | Step::Explain(_) | Step::ReadFresh => {}
+        }
+        let Some(failover) = replica::awaited(&group[0]) else { return };
+        let verdict = replica::verdict(failover, group, &self.holdings, self.now);
+        for holding in self.holdings.iter_mut().filter(|_| verdict.outcome.is_ok()) {
+            holding.record = holding.record.take().map(|record| record.sealed(verdict.generation));
+        }
+        group[0].report.as_mut().unwrap().verdict = Some(verdict);
+    }
+
+    /// Returns the node on which both volumes end up.
+    fn settle(&mut self) -> &str {
+        (0..40).for_each(|turn| self.step(turn % 2));
+        assert!(common_pair(&self.situation.group).is_some());
+        &self.situation.group[0].node
+    }
+}
+
+#[test]
+fn a_failover_seals_the_copies_against_the_old_primary_and_makes_that_the_standby() {
+    let mut world = World::new();
+    assert_eq!(world.settle(), "b");
+    let (volume, holding) = (&world.situation.group[1], &world.holdings[1]);
+    assert_eq!(volume.standby(), Some("a"));
+    assert!(replica::may_activate(volume, "b", holding.record.as_ref().unwrap()));
+    assert!(replica::accepts(&world.grants[1], holding).is_err() && !replica::may_erase(holding));
+    assert!(!primary::may_mount(volume, "a"));
+}
+
+#[test]
+fn what_forbids_an_automatic_failover_and_what_a_manual_one() {
+    let check = |change: fn(&mut World), after_command: &str| {
+        let mut world = World::new();
+        change(&mut world);
+        assert_eq!(world.settle(), "a");
+        assert!(world.situation.group[0].settled_generation() <= 1, "a refused failover is not repeated");
+        world.situation.group[0].failover = Some(mark(&world.situation.group, None, 9));
+        assert_eq!(world.settle(), after_command);
+    };
+    check(|it| it.situation.max_loss = None, "b");
+    check(|it| it.situation.primary = Health::Down, "b");
+    check(|it| it.situation.is_tied = true, "b");
+    check(|it| it.now = 55 * SECOND, "b");
+    check(|it| it.holdings[1].proof = None, "b");
+    check(|it| it.holdings[1].proof.as_mut().unwrap().generation = 3, "b");
+    check(|it| it.situation.primary = Health::Healthy, "a");
+    check(|it| it.situation.is_in_use = true, "a");
+    check(|it| it.situation.is_fresh = false, "a");
+    check(|it| it.holdings[1].record.as_mut().unwrap().instant = 8, "a");
+    check(|it| it.holdings[1].record.as_mut().unwrap().uid = "other".into(), "a");
+    check(|it| it.holdings[1].image_generation = Some(0), "a");
+}
+
+#[test]
+fn a_primary_that_returns_before_the_commit_keeps_the_group_and_updates_it_again() {
+    for steps in 0..7 {
+        let mut world = World::new();
+        (0..steps).for_each(|_| world.step(0));
+        world.situation.primary = Health::Healthy;
+        assert_eq!(world.settle(), if steps < 4 { "a" } else { "b" });
+        let grants = replica::authorize(&world.situation.group, "a", "b", "p");
+        assert_eq!(grants.is_some_and(|it| replica::accepts(&it[1], &world.holdings[1]).is_ok()), steps < 4);
+    }
+}
+
+#[test]
+fn only_the_primary_of_the_whole_group_is_authorized() {
+    let group = World::new().situation.group;
+    for [caller, node, id] in [["c", "b", "p"], ["a", "c", "p"], ["a", "b", "q"]] {
+        assert_eq!(replica::authorize(&group, caller, node, id), None);
+    }
+    assert_eq!(replica::authorize(&group[..1], "a", "b", "p"), None);
+}
+
+#[test]
+fn a_wrong_value_allows_no_loss() {
+    assert_eq!(max_data_loss(Some("true"), Some("1m")), Ok(Some(60 * SECOND)));
+    for [request, limit] in
+        [["true", "60"], ["true", "0"], ["true", "-1s"], ["true", ""], ["yes", "1m"], ["false", "1m"]]
+    {
+        assert!(max_data_loss(Some(request), Some(limit)).is_err(), "{request} {limit}");
+    }
+}

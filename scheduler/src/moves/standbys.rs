@@ -1,0 +1,118 @@
+//! Chooses the nodes that keep standby copies. [`keelson_standby`] describes the whole protocol.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use keelson_client::local_volumes::image_mode;
+use keelson_client::storage::claim_of;
+use keelson_client::{Client, Patch};
+use keelson_objects::storage::moves;
+use keelson_process::BoxError;
+use keelson_standby::{NODE, PAIR, Pair, REPORT, REQUEST, UNPLACED};
+use serde_json::json;
+use tokio::time::sleep;
+
+use super::pairs::{Need, need};
+use super::plan::{Group, standby_state};
+use super::successors;
+use crate::profile::Profiles;
+use crate::service::Caches;
+
+/// While a volume has or wants a standby, new pods and changes of nodes are noticed within this time.
+const POLL: Duration = Duration::from_secs(15);
+/// Each pass copies the scheduler's state, so passes are at least this far apart.
+const MIN_INTERVAL: Duration = Duration::from_millis(500);
+
+fn asks(claim: &PersistentVolumeClaim) -> bool {
+    claim.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(REQUEST))
+}
+
+fn is_decided(volume: &PersistentVolume) -> bool {
+    volume.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(PAIR) || all.contains_key(UNPLACED))
+}
+
+/// Keeps the volumes' pairs as their claims ask, until the future is dropped.
+pub(crate) async fn run(client: &Client, caches: &Caches, profiles: &Profiles) {
+    let mut claims = caches.claims.subscribe_to(asks);
+    let mut volumes = caches.volumes.subscribe_to(|volume| image_mode(volume).is_some());
+    let is_involved = |volume: &&Arc<PersistentVolume>| {
+        let claim = || claim_of(volume).and_then(|it| caches.claims.get(it.namespace.as_deref()?, it.name.as_deref()?));
+        image_mode(volume).is_some() && (is_decided(volume) || claim().is_some_and(|claim| asks(&claim)))
+    };
+    loop {
+        let names = Vec::from_iter(
+            caches.volumes.store().values().filter(is_involved).filter_map(|it| it.metadata.name.clone()),
+        );
+        let mut snapshot = None;
+        for name in &names {
+            let (cluster, waiting) = snapshot.get_or_insert_with(|| caches.snapshot(client, profiles));
+            let Some(group) = cluster.storage.volume(name).map(|it| Group::around(it, cluster, waiting)) else {
+                continue;
+            };
+            let outcome = match need(&group, cluster, jiff::Timestamp::now().as_second()) {
+                Need::Nothing => continue,
+                Need::Unpair if !is_decided(&group.volumes[0]) => continue,
+                Need::Unpair => write(client, &group.volumes[0], None, None).await,
+                Need::Impossible(why) => write(client, &group.volumes[0], None, Some(&why)).await,
+                Need::Pair(members) => pair(client, profiles, cluster, group, members).await,
+            };
+            snapshot = None;
+            if let Err(error) = outcome.and(caches.volumes.freshness().catch_up().await.map_err(Into::into)) {
+                tracing::info!(volume = name, %error, "cannot choose the standby of a volume, trying again");
+            }
+        }
+        drop(snapshot);
+        sleep(MIN_INTERVAL).await;
+        tokio::select! {
+            Some(_) = claims.batch() => {}
+            Some(_) = volumes.batch() => {}
+            () = sleep(POLL), if !names.is_empty() => {}
+            else => std::future::pending().await,
+        }
+    }
+}
+
+async fn pair(
+    client: &Client,
+    profiles: &Profiles,
+    cluster: &mut crate::cluster::ClusterState,
+    mut group: Group,
+    members: Vec<String>,
+) -> Result<(), BoxError> {
+    successors::read(client, profiles, &mut group).await?;
+    let present = standby_state(&group.volumes[0]).pair;
+    let present = present.filter(|pair| cluster.node(&pair.node).is_some_and(|node| node.node.is_some()));
+    let node = match (group.choose_standby(cluster), present) {
+        (Ok(node), _) => node,
+        (Err(why), None) => return write(client, &group.volumes[0], None, Some(&why)).await,
+        // A pair that has lost a member gets no updates, and the rest needs no further room.
+        (Err(_), Some(pair)) if pair.members != members && members.iter().all(|it| pair.members.contains(it)) => {
+            pair.node
+        }
+        (Err(_), Some(_)) => return Ok(()),
+    };
+    let pair = Pair { id: uuid::Uuid::new_v4().to_string(), node, members };
+    for volume in group.volumes.iter().filter(|volume| pair.members.contains(&standby_state(volume).name)) {
+        write(client, volume, Some(&pair), None).await?;
+    }
+    Ok(())
+}
+
+/// Gives the volume this pair, or none and the reason for that.
+async fn write(
+    client: &Client,
+    volume: &PersistentVolume,
+    pair: Option<&Pair>,
+    why: Option<&str>,
+) -> Result<(), BoxError> {
+    let metadata = &volume.metadata;
+    if why.is_some() && why == metadata.annotations.as_ref().and_then(|all| all.get(UNPLACED)).map(String::as_str) {
+        return Ok(());
+    }
+    let mut patch =
+        moves::patch(metadata.resource_version.as_deref(), json!({PAIR: pair, UNPLACED: why, REPORT: null}));
+    patch["metadata"]["labels"] = json!({NODE: pair.map(|pair| &pair.node)});
+    client.all::<PersistentVolume>().patch(metadata.name.as_deref().unwrap_or_default(), &Patch::Merge(patch)).await?;
+    Ok(())
+}
