@@ -176,6 +176,10 @@ pub struct Nodes {
     /// Fraction of NotReady nodes at which a zone is unhealthy.
     #[arg(long, default_value_t = 0.55)]
     pub unhealthy_zone_threshold: f64,
+
+    /// Peer URLs of members of raftstore, which know whether a node holds its lease. Without any, no pod gets fast failover.
+    #[arg(long, value_name = "URL", value_delimiter = ',')]
+    pub(crate) store_peers: Vec<String>,
 }
 
 impl Nodes {

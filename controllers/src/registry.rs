@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures::future::join_all;
 
-use crate::cluster::{garbage, namespace, nodeipam, nodelifecycle, podgc, rootca, serviceaccount};
+use crate::cluster::{fencing, garbage, namespace, nodeipam, nodelifecycle, podgc, rootca, serviceaccount};
 use crate::error::Error;
 use crate::framework::entry::Start;
 use crate::framework::{Context, Entry};
@@ -32,6 +32,7 @@ const ENTRIES: &[Entry] = &[
     namespace::ENTRY,
     nodelifecycle::ENTRY,
     nodelifecycle::EVICTION,
+    fencing::ENTRY,
     nodeipam::ENTRY,
     serviceaccount::ENTRY,
     rootca::ENTRY,

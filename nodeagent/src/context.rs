@@ -14,6 +14,7 @@ use tokio::sync::{Semaphore, watch};
 
 use crate::csi::Csi;
 use crate::devices::Devices;
+use crate::lease_gate::LeaseGate;
 use crate::machine::pressure::Pressure;
 pub use crate::node_facts::NodeFacts;
 use crate::object_watches::References;
@@ -32,6 +33,7 @@ pub struct Context {
     pub(crate) devices: Arc<Devices>,
     /// Of pods that device plugins rejected, after they were admitted.
     pub(crate) late_rejections: Arc<Mutex<Rejections>>,
+    pub(crate) lease_gate: Arc<LeaseGate>,
     pub(crate) provision: Arc<Provision>,
     /// The node's last disk pressure was for want of inodes.
     pub(crate) lacks_inodes: Arc<AtomicBool>,
@@ -68,6 +70,7 @@ impl Context {
             inner: Arc::new(parts),
             devices,
             late_rejections: Arc::default(),
+            lease_gate: Arc::default(),
             provision: Arc::default(),
             lacks_inodes: Arc::default(),
         }

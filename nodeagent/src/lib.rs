@@ -11,11 +11,14 @@ pub mod environment;
 pub mod events;
 pub mod eviction;
 mod fairness;
+mod fencing;
 #[cfg(test)]
 mod fixtures;
+mod guard;
 mod huge_pages;
 pub mod images;
 pub mod kubelet_configuration;
+mod lease_gate;
 #[path = "../proxy/src/listeners.rs"]
 mod listeners;
 mod local_volumes;

@@ -129,6 +129,10 @@ pub struct Options {
     /// Bytes per second that this node sends for all moves of volumes together; 0 is no limit.
     #[arg(long, value_name = "QUANTITY", default_value = VOLUME_MOVE_RATE)]
     pub volume_move_rate: Quantity,
+    /// Watchdog device that resets this machine whenever it has lost the majority of the store's voters, so that the CSI volumes of
+    /// pods with fast failover can be detached early.
+    #[arg(long, value_name = "DEVICE")]
+    pub fencing_watchdog: Option<PathBuf>,
     /// With "pods", a cgroup keeps all pods together out of the reserved memory; "none" turns that off.
     #[arg(long, value_delimiter = ',', default_value = "pods")]
     pub enforce_node_allocatable: Vec<String>,

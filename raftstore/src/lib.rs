@@ -19,6 +19,7 @@ pub mod mvcc;
 mod novelty;
 mod offline;
 mod options;
+mod promises;
 mod raft;
 pub mod rejection;
 mod repair;

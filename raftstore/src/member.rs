@@ -15,9 +15,10 @@ use keelson_wire::raft::command::Change;
 
 use crate::Error;
 use crate::housekeeping::{Housekeeper, Retention};
-use crate::listeners::{Endpoint, EndpointTls, Entrance, Handler, ListenAddress, Requests, Services, listen};
+use crate::listeners::{Endpoint, EndpointTls, Entrance, Guests, Handler, ListenAddress, Requests, Services, listen};
 use crate::mvcc::Limits;
 use crate::options::{CompactionMode, Options, duration};
+use crate::promises::Promises;
 use crate::raft::leases::{Expirer, Leases};
 use crate::raft::{Consensus, Dialer, PeerService, PeerTls, Settings};
 use crate::repair::{self, Opened, Opening, RecordFile, RepairService};
@@ -74,7 +75,8 @@ async fn start_with(
     let record = RecordFile::open(record.unwrap_or_else(|| data_dir.join("record.json")))?;
     let entrance = Entrance::default();
     let descriptors = usize::try_from(raise_limit()).unwrap_or(usize::MAX);
-    open_peer_listeners(&options, &entrance, descriptors, &process.shutdown).await?;
+    let promises = Promises::new();
+    open_peer_listeners(&options, &entrance, &promises, descriptors, &process.shutdown).await?;
     tracing::info!(name = options.name, data_dir = %data_dir.display(), "checking the data");
     let opening = Opening {
         options: &options,
@@ -124,6 +126,7 @@ async fn start_with(
         cause = consensus.failed() => return Err(Error::Consensus(cause)),
         () = process.shutdown.begun() => return Ok(Running { consensus, client_addresses: Vec::new() }),
     }
+    spawn_until_shutdown(process, promises.open(consensus.clone()));
     record.update(&consensus, instance).await;
     let own = consensus.clone();
     spawn_until_shutdown(process, async move {
@@ -317,7 +320,7 @@ fn endpoint_tls(files: Option<TlsFiles>, allowed: &[String]) -> Result<Option<En
     let Some(files) = files else { return Ok(None) };
     let mut config = files.server_config(ClientAuth::Required)?;
     config.alpn_protocols = vec![b"h2".to_vec()];
-    Ok(Some(EndpointTls { config: Arc::new(config), allowed: allowed.to_vec() }))
+    Ok(Some(EndpointTls { config: Arc::new(config), allowed: allowed.to_vec(), guests: None }))
 }
 
 async fn open_listeners(
@@ -347,10 +350,12 @@ async fn open_listeners(
 async fn open_peer_listeners(
     options: &Options,
     entrance: &Entrance,
+    promises: &Arc<Promises>,
     descriptors: usize,
     shutdown: &Shutdown,
 ) -> Result<(), Error> {
     let tls = endpoint_tls(peer_files(options)?, &options.peer_cert_allowed_cn)?;
+    let tls = tls.map(|tls| EndpointTls { guests: Some(Guests::new(promises.clone(), descriptors / 4)), ..tls });
     let most_connections = PEER_CONNECTIONS.min(descriptors / 8);
     if let Some(url) = options.listen_peer_urls.iter().find(|url| file(url).is_some()) {
         return Err(Error::Options(format!("{url}: members reach each other by http:// or https://")));

@@ -6,6 +6,7 @@ use serde_json::json;
 
 use super::backups::{agent, keelson};
 use super::database::Database;
+use super::failover::postgres::Setup;
 use super::postgres::{NODES, begin, home, sampling};
 use super::{Site, claim, create, start};
 use crate::harness::{Result, eventually};
@@ -63,6 +64,25 @@ pub fn postgres() -> Result<()> {
         server.kubectl(&format!("delete volumesnapshot {name}"))?;
     }
     server.kubectl("get events --field-selector=reason=SnapshotTaken").map(|events| print!("{events}"))
+}
+
+/// Runs pgbench on the manual's database, with and without its standby in turn: at full speed, and at a fixed rate for the latency.
+pub fn standby() -> Result<()> {
+    let setup = Setup::new(&[])?;
+    let database = Database { server: &setup.machines[0], pod: "db-0" };
+    database.run("psql -c \"alter system set max_wal_size = '128MB'\" -c 'select pg_reload_conf()'")?;
+    database.initialize(5)?;
+    for has_standby in [true, false].repeat(3) {
+        database.server.kubectl(&format!("annotate --overwrite pvc data-db-0 keelson.dev/standby={has_standby}"))?;
+        if has_standby {
+            setup.await_standby()?;
+        }
+        for rate in ["", "--rate=200"] {
+            let pgbench = format!("pgbench --no-vacuum --client=4 --time=20 {rate} | grep -E '^(tps|latency av|rate)'");
+            println!("standby {has_standby}: {}", database.run(&pgbench)?.replace('\n', "; "));
+        }
+    }
+    Ok(())
 }
 
 /// Prints the CPU time of a node's agent, and of the whole machine, without volumes and with a hundred. They take 30 GiB.

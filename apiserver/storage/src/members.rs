@@ -35,7 +35,8 @@ impl Store {
 
     async fn ask(&self, member: Member) -> MemberStatus {
         let asking = async {
-            let channel = self.endpoints.dial(member.client_ur_ls.first()?).await.ok()?;
+            let url = member.client_ur_ls.first()?.trim_start_matches(keelson_wire::WITNESS_SCHEME);
+            let channel = self.endpoints.dial(url).await.ok()?;
             Some(MaintenanceClient::new(channel).status(StatusRequest {}).await.ok()?.into_inner())
         };
         let status = timeout(TIMEOUT, asking).await.ok().flatten();

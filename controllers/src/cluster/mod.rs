@@ -1,5 +1,6 @@
 //! The controllers that keep the cluster itself in order: its nodes, its namespaces, and what has lost its owner.
 
+pub mod fencing;
 pub mod garbage;
 pub mod namespace;
 pub mod nodeipam;

@@ -22,6 +22,8 @@ use crate::objects::{meta, pods, storage};
 
 /// The index of objects that nobody controls, by namespace.
 pub const ORPHANS: &str = "orphans";
+/// The index of the pods with fast failover, and its only key.
+pub const FENCED: &str = "fenced";
 /// The indexes of pods by the keys of their ResourceClaims, and of the templates for these.
 pub const RESOURCE_CLAIM: &str = "resourceClaim";
 pub const RESOURCE_CLAIM_TEMPLATE: &str = "resourceClaimTemplate";
@@ -82,6 +84,7 @@ impl Shared for Pod {
     fn options() -> InformerOptions<Self> {
         claimable()
             .index(index::NODE, node)
+            .index(FENCED, |pod| Vec::from_iter(pods::is_fenced(pod).then(|| FENCED.to_owned())))
             .index(storage::CLAIM, storage::claims_of_pod)
             .index(RESOURCE_CLAIM, resource_claims)
             .index(RESOURCE_CLAIM_TEMPLATE, resource_claim_templates)

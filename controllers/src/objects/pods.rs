@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
+use keelson_fencing::binding::Binding;
+use keelson_objects::fencing;
 
+use crate::objects::meta;
 use crate::objects::slim::{Pod, PodCondition, PodSpec};
 
 pub fn phase(pod: &Pod) -> &str {
@@ -81,4 +84,14 @@ fn is_restartable_init(pod: &Pod, container: &str) -> bool {
 
 pub fn node_name(pod: &Pod) -> &str {
     pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref()).unwrap_or_default()
+}
+
+pub fn lease_binding(pod: &Pod) -> Binding {
+    Binding::of(condition(pod, fencing::CONDITION).and_then(|condition| condition.reason.as_deref()))
+}
+
+/// Returns true if the pod may run on a node, and asks for fast failover or still has it.
+pub fn is_fenced(pod: &Pod) -> bool {
+    let asks = meta::annotation(&pod.metadata, fencing::REQUEST) == Some("true");
+    (asks || lease_binding(pod).lease().is_some()) && !node_name(pod).is_empty() && !is_finished(pod)
 }

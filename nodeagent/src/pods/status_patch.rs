@@ -53,6 +53,8 @@ fn keyed(key: &str, before: Option<&Value>, after: &Value, may_go: fn(&str) -> b
     let before = before.and_then(Value::as_array).unwrap_or(&empty);
     let after = after.as_array().unwrap_or(&empty);
     let mut changes: Vec<Value> = after.iter().filter(|entry| !before.contains(entry)).cloned().collect();
+    // Only a conditional write may set this one. A late copy would bind a pod that the guard has released.
+    changes.retain(|entry| entry[key] != keelson_objects::fencing::CONDITION);
     for gone in before.iter().filter(|old| !after.iter().any(|new| new.get(key) == old.get(key))) {
         if gone.get(key).and_then(Value::as_str).is_some_and(may_go) {
             changes.push(json!({"$patch": "delete", key: gone.get(key)}));

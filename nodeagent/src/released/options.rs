@@ -30,6 +30,7 @@ macro_rules! options {
                     non_masquerade_cidr,
                     standard_paths_root: String::new(),
                     default_reserved_memory: None,
+                    fencing_watchdog: None,
                     volume_move_rate: crate::options::VOLUME_MOVE_RATE.parse().expect("it is a quantity"),
                     enforce_node_allocatable: vec!["pods".to_owned()],
                     $($field: options.$field,)*

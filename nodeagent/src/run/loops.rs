@@ -28,7 +28,7 @@ use crate::pods::dispatcher::{self, Directory};
 use crate::pods::message::Message;
 use crate::shutdown::Warden;
 use crate::usage::Meter;
-use crate::{cri, local_volumes, overuse, server, sized};
+use crate::{cri, fencing, local_volumes, overuse, server, sized};
 
 /// The state that the agent's loops share.
 pub struct Loops {
@@ -181,16 +181,17 @@ impl Loops {
         Ok(())
     }
 
-    /// Watches the pods that are bound to this node, and runs an actor for each.
+    /// Watches the pods that are bound to this node, runs an actor for each, and fences those that ask for it.
     async fn dispatch_pods(&self) -> Result<(), Error> {
         let context = &self.context;
         let bound_here = InformerOptions::<Pod>::default().fields(format!("spec.nodeName={}", context.node.name));
         let pods = Informer::start(&context.client, bound_here, &context.process.shutdown);
-        named(
-            "the pods' dispatcher",
-            dispatcher::run(context.clone(), pods, self.nodes.clone(), self.directory.clone()),
-        )
-        .await
+        let dispatcher = dispatcher::run(context.clone(), pods.clone(), self.nodes.clone(), self.directory.clone());
+        tokio::try_join!(
+            named("the pods' dispatcher", dispatcher),
+            named("fencing", Box::pin(fencing::run(context, &self.options, &pods, &self.nodes))),
+        )?;
+        Ok(())
     }
 
     /// Runs the smaller services for pods: new tokens after a jump of the clock, graceful node shutdown, the tracking of the node's

@@ -92,6 +92,7 @@ pub fn describe_node(
             (FOLDER.to_owned(), directories.folder().display().to_string()),
             (CAPABLE.to_owned(), "true".to_owned()),
             (keelson_standby::CAPABLE.to_owned(), "true".to_owned()),
+            (keelson_fencing::CAPABLE.to_owned(), fencing_capability(options)?.to_owned()),
             (CONFIRMS.to_owned(), "true".to_owned()),
             (ATTACHED_BY_CONTROLLER.to_owned(), "true".to_owned()),
         ]
@@ -100,6 +101,13 @@ pub fn describe_node(
         allocatable: facts.allocatable.clone(),
         info: info::read(version.node_info()),
         port: options.port,
+    })
+}
+
+fn fencing_capability(options: &Options) -> Result<&'static str, Error> {
+    let Some(device) = &options.fencing_watchdog else { return Ok("true") };
+    crate::guard::watchdog::check(device).map(|()| keelson_fencing::WITH_WATCHDOG).map_err(|error| {
+        Error::Options(format!("--fencing-watchdog={}: {error}; load its driver, or softdog", device.display()))
     })
 }
 

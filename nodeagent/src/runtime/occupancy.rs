@@ -3,7 +3,7 @@
 //! containerd reports an exit for every task of a shim that has died, also where it then fails to kill them
 //! (`cleanupAfterDeadShim`), and a killed process stays for as long as it waits for a disk.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fs, io};
 
@@ -28,8 +28,13 @@ pub enum Occupancy {
 pub struct Emptied(());
 
 impl Runtime {
+    /// Returns a directory that lists the processes of the cgroup.
+    pub(crate) fn cgroup_directory(&self, group: &str) -> Option<PathBuf> {
+        self.inner.cgroups.directory(group, "memory").or(self.inner.cgroups.directory(group, "cpu"))
+    }
+
     pub(super) fn occupancy(&self, group: &str) -> Occupancy {
-        let directory = self.inner.cgroups.directory(group, "memory").or(self.inner.cgroups.directory(group, "cpu"));
+        let directory = self.cgroup_directory(group);
         match directory.ok_or_else(|| io::Error::other("no cgroups are mounted")).and_then(|path| pids_below(&path)) {
             Ok(pids) if pids.is_empty() => Occupancy::Empty,
             Ok(pids) => Occupancy::Occupied(pids),
@@ -85,7 +90,7 @@ impl Runtime {
     }
 }
 
-fn pids_below(top: &Path) -> io::Result<Vec<u32>> {
+pub fn pids_below(top: &Path) -> io::Result<Vec<u32>> {
     let (mut pids, mut groups) = (Vec::new(), vec![top.to_owned()]);
     while let Some(group) = groups.pop() {
         let mut read = || -> io::Result<()> {

@@ -14,7 +14,8 @@ use keelson_process::BoxError;
 use keelson_process::metrics::Gauges;
 use keelson_standby::replica::{self, Holding};
 use keelson_standby::{NODE, REPORT};
-use nodeagent_volumes::standby::{Copies, boot_time};
+use nodeagent_volumes::kernel::boot_time;
+use nodeagent_volumes::standby::Copies;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 

@@ -1,9 +1,10 @@
-//! The system calls of a copier that the standard library lacks.
+//! The system calls that the standard library lacks.
 
 use std::fs::File;
 use std::io;
 use std::ops::Range;
 use std::os::fd::{AsFd, AsRawFd as _};
+use std::time::Duration;
 
 use nix::errno::Errno;
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
@@ -51,6 +52,14 @@ pub fn next_data(file: &File, offset: u64) -> io::Result<Option<Range<u64>>> {
 /// Begins to read a range. Scattered blocks are requested together, or each would wait for the disk by itself.
 pub fn prefetch(file: &File, Range { start, end }: Range<u64>) -> io::Result<()> {
     Ok(posix_fadvise(file, start.cast_signed(), (end - start).cast_signed(), PosixFadviseAdvice::POSIX_FADV_WILLNEED)?)
+}
+
+/// Reads CLOCK_BOOTTIME, which nobody can set, and which goes on while the machine is suspended.
+pub fn boot_time() -> Duration {
+    let mut now = libc::timespec { tv_sec: 0, tv_nsec: 0 };
+    // SAFETY: the call writes one `timespec`, and every supported kernel has this clock.
+    unsafe { libc::clock_gettime(libc::CLOCK_BOOTTIME, &raw mut now) };
+    Duration::new(now.tv_sec as u64, now.tv_nsec as u32)
 }
 
 /// Drops a file's clean pages from memory.

@@ -12,7 +12,7 @@ pub mod copier;
 mod create;
 mod entry;
 pub mod freezer;
-mod kernel;
+pub mod kernel;
 mod link;
 mod modes;
 pub mod moves;

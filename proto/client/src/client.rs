@@ -82,6 +82,12 @@ impl Client {
         Api::new(self.clone(), resource.clone(), namespace)
     }
 
+    /// Internal to Keelson. Returns the servers and the identity that the client has now.
+    #[doc(hidden)]
+    pub fn options(&self) -> ClientOptions {
+        self.transport.options()
+    }
+
     pub(crate) fn transport(&self) -> &Transport {
         &self.transport
     }

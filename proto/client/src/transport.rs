@@ -92,6 +92,10 @@ impl Transport {
         Ok(channel)
     }
 
+    pub(crate) fn options(&self) -> ClientOptions {
+        self.lines.lock().options.clone()
+    }
+
     /// Connections that nobody uses go stale unseen.
     pub(crate) fn close_unused(&self) {
         let used = [self.choice.current(), self.choice.first()];
@@ -150,6 +154,14 @@ impl Transport {
             Ok(response) => Ok((response.into_inner(), server)),
             Err(status) => Err(transport_error(&server, &status)),
         }
+    }
+}
+
+impl ClientOptions {
+    /// Internal to Keelson. Returns a new channel to another component, with this identity. It connects at its first use.
+    #[doc(hidden)]
+    pub fn channel_to(&self, url: &str) -> Result<Channel, Error> {
+        Ok(endpoint(url, self)?.connect_lazy())
     }
 }
 

@@ -6,6 +6,8 @@
 #![forbid(unsafe_code)]
 
 pub mod cron;
+#[doc(hidden)]
+pub mod fencing;
 pub mod field;
 pub mod go_regex;
 pub mod int_or_string;

@@ -87,8 +87,8 @@ fn begin(leader: &Volume, situation: &Situation) -> Step {
     }
     // The copy only gets older, so the standby is not asked twice about one limit.
     let verdict = leader.report.as_ref().and_then(|report| report.verdict.as_ref());
-    let refusal = verdict.filter(|it| it.max_loss == situation.max_loss).and_then(|it| it.outcome.clone().err());
-    match obstacle(situation, situation.max_loss).or(refusal) {
+    let rejection = verdict.filter(|it| it.max_loss == situation.max_loss).and_then(|it| it.outcome.clone().err());
+    match obstacle(situation, situation.max_loss).or(rejection) {
         Some(why) => Step::Explain(why),
         None if situation.is_in_use => Step::Explain("a pod that is not known to have stopped uses it".to_owned()),
         None => Step::Mark(0, mark(&situation.group, situation.max_loss, situation.now)),

@@ -168,7 +168,7 @@ pub fn report(volume: &Volume, holding: &Holding, now: Duration) -> Report {
         Some(_) if holding.lag(volume, now).is_some_and(|lag| lag <= CURRENT_WITHIN) => Freshness::Current,
         Some(since) => Freshness::Behind { since },
     };
-    // A refusal stands until the copy's state changes, as it does when updates arrive again.
+    // A rejection stands until the copy's state changes, as it does when updates arrive again.
     let earlier = volume.report.as_ref().filter(|it| volume.failover.is_some() || it.freshness == freshness);
     Report { freshness, verdict: earlier.and_then(|report| report.verdict.clone()) }
 }

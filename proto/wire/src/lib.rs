@@ -29,6 +29,12 @@ pub mod volumes {
     tonic::include_proto!("keelson.volumes.v1");
 }
 
+/// Internal to Keelson: the promises under which fenced pods run.
+#[doc(hidden)]
+pub mod promises {
+    tonic::include_proto!("keelson.promises.v1");
+}
+
 /// Internal to Keelson: what a node has lately seen go wrong.
 #[doc(hidden)]
 pub mod observation {
@@ -60,6 +66,10 @@ pub const RENEWED_PREFIXES: [&str; 2] = ["/registry/leases/kube-node-lease/", "/
 /// space or to keep the cluster safe.
 #[doc(hidden)]
 pub const ESSENTIAL: &str = "keelson.dev/essential";
+
+/// Internal to Keelson. A witness advertises its client URLs with this prefix, so that no API server takes them for endpoints.
+#[doc(hidden)]
+pub const WITNESS_SCHEME: &str = "witness+";
 
 /// The records and events of etcd's v3 API.
 pub mod mvccpb {

@@ -1,6 +1,6 @@
 //! Sockets, TLS and who may come in.
 //!
-//! Identities are checked once, when a connection is made: whoever is not on the list never reaches a service. A listener has
+//! Identities are checked once, when a connection is made: whoever is not on the list reaches no service but that for guests. A listener has
 //! so many slots; who comes when all are taken is turned away, for the files of the log and of the state need descriptors
 //! too. And who says nothing has no slot for long.
 
@@ -16,6 +16,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
+use super::guests::Guests;
 use super::serving::{Handler, serve};
 use super::socket::{Greeting, HANDSHAKE_TIMEOUT, ListenAddress, Listener, Socket, bind_file};
 
@@ -39,6 +40,8 @@ pub struct EndpointTls {
     pub config: Arc<rustls::ServerConfig>,
     /// Common names that may come in; empty: every name that the CA has signed.
     pub allowed: Vec<String>,
+    /// Takes the connections of some other names.
+    pub guests: Option<Arc<Guests>>,
 }
 
 /// Binds the listener and serves it until the shutdown. Returns the bound address, if it is one, at once.
@@ -56,14 +59,12 @@ pub async fn listen(endpoint: Endpoint, handler: impl Handler, shutdown: Shutdow
     match endpoint.tls {
         None => serve_as_it_is(name, listener, handler, shutdown, slots),
         Some(tls) => {
-            let acceptor = TlsAcceptor::from(tls.config);
-            let allowed: Arc<[String]> = tls.allowed.into();
+            let tls = Arc::new(tls);
             let ending = shutdown.clone();
             tokio::spawn(accept(name, listener, shutdown, slots, move |stream, greeting_slot| {
-                let (acceptor, allowed) = (acceptor.clone(), allowed.clone());
-                let (handler, ending) = (handler.clone(), ending.clone());
+                let (tls, handler, ending) = (tls.clone(), handler.clone(), ending.clone());
                 async move {
-                    if let Some(stream) = handshake(name, &acceptor, &allowed, stream).await {
+                    if let Some(stream) = handshake(name, &tls, stream, &ending).await {
                         drop(greeting_slot);
                         serve(stream, handler, ending).await;
                     }
@@ -166,10 +167,11 @@ async fn accept_all<Source, Welcome>(
 
 async fn handshake(
     endpoint: &str,
-    acceptor: &TlsAcceptor,
-    allowed: &[String],
+    EndpointTls { config, allowed, guests }: &EndpointTls,
     stream: TcpStream,
+    shutdown: &Shutdown,
 ) -> Option<TlsStream<TcpStream>> {
+    let acceptor = TlsAcceptor::from(config.clone());
     let peer = stream.peer_addr().ok();
     let stream = match tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await {
         Ok(Ok(stream)) => stream,
@@ -193,7 +195,10 @@ async fn handshake(
         Some(identity) if allowed.contains(&identity.common_name) => Some(stream),
         identity => {
             let name = identity.map(|identity| identity.common_name);
-            tracing::warn!(?peer, ?name, listener = endpoint, "rejected a client whose certificate is not allowed");
+            let guest = guests.as_ref().zip(name.as_ref());
+            if !guest.is_some_and(|(guests, name)| guests.admit(name, stream, shutdown.clone())) {
+                tracing::warn!(?peer, ?name, listener = endpoint, "rejected a client whose certificate is not allowed");
+            }
             None
         }
     }

@@ -3,6 +3,7 @@
 mod cluster;
 mod connection;
 mod entrance;
+mod guests;
 mod keep_alive;
 mod kv;
 mod lease;
@@ -16,6 +17,7 @@ mod socket;
 mod watch;
 
 pub use entrance::Entrance;
+pub use guests::Guests;
 pub use listen::{Endpoint, EndpointTls, listen};
 pub use requests::Requests;
 pub use services::Services;

@@ -24,6 +24,7 @@ mod snapshot;
 mod snapshot_receiver;
 mod snapshot_sender;
 mod types;
+mod voters;
 
 #[cfg(test)]
 use crate::simulation::watch;

@@ -4,9 +4,12 @@ use std::path::Path;
 
 use keelson_wait::eventually;
 use keelson_wire::etcdserverpb::kv_client::KvClient;
+use keelson_wire::promises::promises_client::PromisesClient;
+use keelson_wire::promises::{RenewRequest, RevokeRequest, SurveyRequest};
 use keelson_wire::raft::raft_client::RaftClient;
 use keelson_wire::raft::{AppendRequest, IdentifyRequest, ProposeRequest, Vote, VoteRequest};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
+use tonic::Code;
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Identity};
 
 use crate::harness::{Cluster, Member, get, own_loopback, put};
@@ -98,6 +101,48 @@ async fn only_the_names_on_the_list_come_in() {
         client.range(get("a")).await.expect_err(who);
     }
     assert_eq!(api.range(get("a")).await.expect("read").into_inner().count, 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_reaches_only_its_own_promises_and_a_revocation_outlives_a_crash() {
+    let mut cluster = Cluster::new(1);
+    let authority = Authority::new();
+    let files = authority.write(cluster.directory.path(), "keelson:raftstore");
+    let member = &mut cluster.members[0];
+    let (_, peer_url) = secure(member, &files, &files);
+    member.flags.push("--peer-cert-allowed-cn=keelson:raftstore".to_owned());
+    member.start();
+    let connect = |name: &str| {
+        let (certificate, key) = authority.identity(name);
+        let tls = ClientTlsConfig::new().ca_certificate(Certificate::from_pem(&authority.pem));
+        let tls = tls.identity(Identity::from_pem(certificate, key));
+        Channel::from_shared(peer_url.clone()).expect("a URL").tls_config(tls).expect("TLS").connect_lazy()
+    };
+    let (node, controllers) = ("system:node:one", "system:kube-controller-manager");
+    let promises = |name| PromisesClient::new(connect(name));
+    let epoch = async |name| {
+        eventually("a promise", async || promises(name).renew(RenewRequest {}).await).await.into_inner().epoch
+    };
+    let revocation = RevokeRequest { node: "one".to_owned(), epoch: epoch(node).await };
+
+    promises("somebody").renew(RenewRequest {}).await.expect_err("it is no node");
+    assert_eq!(promises(node).revoke(revocation.clone()).await.expect_err("a node").code(), Code::PermissionDenied);
+    assert_eq!(
+        promises(node).survey(SurveyRequest::default()).await.expect_err("a node").code(),
+        Code::PermissionDenied
+    );
+    for name in [node, controllers] {
+        let identified = RaftClient::new(connect(name)).identify(IdentifyRequest::default()).await;
+        assert_eq!(identified.expect_err("it is no member").code(), Code::Unimplemented);
+    }
+
+    promises(controllers).revoke(revocation.clone()).await.expect("revoked");
+    let next = epoch(node).await;
+    assert!(next > revocation.epoch);
+    promises(controllers).revoke(revocation).await.expect("a late copy changes nothing");
+    member.kill();
+    member.start();
+    assert_eq!((epoch(node).await, epoch("system:node:two").await), (next, 0));
 }
 
 /// Clients and peers have CAs of their own, and a certificate of the one is worth nothing at the other's listener.

@@ -160,10 +160,11 @@ pub(crate) fn postgres() -> Result<Image> {
     let home = installed.filter(|home| home.join("bin/initdb").exists()).max().ok_or("PostgreSQL is not installed")?;
     let (home, mut root) = (home.to_string_lossy(), Root::new());
     root.busybox()?;
-    let tools =
-        ["postgres", "initdb", "psql", "pg_isready", "pgbench", "pg_amcheck"].map(|name| format!("{home}/bin/{name}"));
-    for path in
-        tools.into_iter().chain(["plpgsql", "dict_snowball", "amcheck"].map(|name| format!("{home}/lib/{name}.so")))
+    let tools = ["postgres", "initdb", "psql", "pg_isready", "pgbench", "pg_amcheck", "pg_basebackup"]
+        .map(|name| format!("{home}/bin/{name}"));
+    for path in tools
+        .into_iter()
+        .chain(["plpgsql", "dict_snowball", "amcheck", "libpqwalreceiver"].map(|name| format!("{home}/lib/{name}.so")))
     {
         root.program(path.as_ref(), &path[1..])?;
     }
@@ -171,7 +172,11 @@ pub(crate) fn postgres() -> Result<Image> {
         root.file(&path[1..], &std::fs::read(path)?, 0o644)?;
     }
     root.skeleton()?;
-    let script = r#"[ -e $PGDATA ] || initdb -U postgres --data-checksums; exec postgres -k /tmp -cjit=off "$@""#;
+    let script = r#"if [ ! -e $PGDATA ]; then
+            echo "${POSTGRES_PASSWORD:-unused}" | initdb -U postgres --data-checksums --pwfile=/dev/stdin
+            echo 'host all all all scram-sha-256' >>$PGDATA/pg_hba.conf
+        fi
+        exec postgres -k /tmp -h '*' -cjit=off "$@""#;
     let path = format!("PATH={home}/bin:/bin");
     let variables = [&path, "PGDATA=/var/lib/postgresql/data/own", "PGHOST=/tmp", "PGUSER=postgres"];
     let process = json!({ "Entrypoint": ["sh", "-ec", script, "sh"], "Env": variables, "User": "nobody", "StopSignal": "SIGINT" });

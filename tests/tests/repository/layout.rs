@@ -70,7 +70,7 @@ fn a_component_depends_on_crates_under_proto_and_on_no_other_component() {
 #[test]
 fn the_crates_under_proto_are_layered() {
     let dependencies = dependencies();
-    let allowed: [(&str, &[&str]); 17] = [
+    let allowed: [(&str, &[&str]); 18] = [
         ("keelson-claims", &[]),
         ("keelson-copier", &["keelson-objects"]),
         ("keelson-files", &[]),
@@ -90,6 +90,7 @@ fn the_crates_under_proto_are_layered() {
             "keelson-client",
             &["keelson-formats", "keelson-wire", "keelson-objects", "keelson-process", "keelson-questions"],
         ),
+        ("keelson-fencing", &["keelson-wire"]),
         ("keelson-failover", &["keelson-process"]),
         ("keelson-routing", &["keelson-claims", "keelson-client", "keelson-objects", "keelson-process"]),
     ];

@@ -192,8 +192,9 @@ pub fn lose(world: &mut World, mut node: Value) -> Result<(), StatusError> {
     own.iter().for_each(|pod| world.report_pod(Type::Stays, pod, node_of(pod), "it belongs to the node, and is down"));
     report_losses(world, &node);
     if let Some(why) = quorum::loss(world.view, &node) {
-        let message =
-            format!("{why}. Pods on other nodes go on running, but the API stops, and no pod is started or moved");
+        let message = format!(
+            "{why}. Pods on other nodes go on running unless they have fast failover, but the API stops, and no pod is started or moved"
+        );
         world.report(Effect::of(Type::ControlPlaneLost, &node, message));
         for pod in &pods {
             world.report_pod(

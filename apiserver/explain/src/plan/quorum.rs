@@ -16,6 +16,11 @@ pub fn loss(view: &View, node: &Value) -> Option<String> {
     // A member has the name of its node, unless one machine plays a whole cluster, or the store is not Keelson's.
     if !voters.iter().any(|(name, _)| name == meta::name(node)) {
         meta::label(node, SERVER_LABEL)?;
+        // The first server's member keeps its own name. Counting Nodes would miss a witness.
+        let mut founders = voters.iter().filter(|(name, _)| name.starts_with("member-"));
+        if let (Some((founder, _)), None, 2..) = (founders.next(), founders.next(), voters.len()) {
+            return without(founder, &voters);
+        }
         let servers = view.outlines(NODES, "").filter(|other| meta::label(other, SERVER_LABEL).is_some());
         voters = servers.map(|server| (meta::name(&server).to_owned(), is_ready(&server))).collect();
     }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{CSIPersistentVolumeSource, Node, PersistentVolume};
 use k8s_openapi::api::storage::v1::VolumeAttachment;
+use keelson_objects::fencing::Fence;
 use sha2::{Digest, Sha256};
 
 use crate::objects::storage::CSI_PLUGIN;
@@ -54,7 +55,8 @@ impl Usage {
     pub fn of(attachment: &VolumeAttachment, node: Option<&Node>) -> Usage {
         let Some(node) = node else { return Usage::Unknown };
         let mut in_use = node.status.iter().flat_map(|status| status.volumes_in_use.iter().flatten());
-        if nodes::is_out_of_service(node) || !in_use.any(|disk| is_of(attachment, disk)) {
+        let was_reset = Fence::of(&node.metadata.annotations).is_some_and(|fence| fence.reset);
+        if nodes::is_out_of_service(node) || was_reset || !in_use.any(|disk| is_of(attachment, disk)) {
             return Usage::Free;
         }
         if nodes::is_ready(node) { Usage::InUse } else { Usage::Unknown }
@@ -95,6 +97,14 @@ mod tests {
             });
             let node: Node = serde_json::from_value(node).expect("a node");
             assert_eq!(Usage::of(&attachment, Some(&node)).allows_detach(unwanted), may, "{used} {ready} {taint}");
+        }
+        for (reset, usage) in [(false, Usage::Unknown), (true, Usage::Free)] {
+            let fence = json!(Fence { stopped: true, reset, ..Fence::default() }).to_string();
+            let node = json!({
+                "metadata": {"name": "n", "annotations": {keelson_objects::fencing::FENCE: fence}},
+                "status": {"volumesInUse": [format!("{CSI_PLUGIN}d^a^b")]},
+            });
+            assert_eq!(Usage::of(&attachment, Some(&serde_json::from_value(node).expect("a node"))), usage);
         }
     }
 }

@@ -13,6 +13,7 @@ use keelson_cli::{Error, Result, in_time};
 use keelson_formats::host::without_brackets;
 use keelson_process::identity::TlsFiles;
 use keelson_tls::Bundle;
+use keelson_wire::WITNESS_SCHEME;
 use keelson_wire::etcdserverpb::cluster_client::ClusterClient;
 use keelson_wire::etcdserverpb::maintenance_client::MaintenanceClient;
 use keelson_wire::etcdserverpb::{Member, MemberListRequest, StatusRequest, StatusResponse};
@@ -25,8 +26,6 @@ use crate::files;
 
 /// Each endpoint is asked so much later than the one before it: the nearest is taken if it is well.
 const STAGGER: Duration = Duration::from_millis(50);
-/// A witness advertises its client URL with this prefix, so that no API server takes the URL for an endpoint.
-const WITNESS_SCHEME: &str = "witness+";
 const CONNECT: Duration = Duration::from_secs(3);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 

@@ -51,6 +51,7 @@ impl Job {
             self.remove_container(id).await?;
         }
         self.check_mounts_respond(&container).await?;
+        self.context.lease_gate.pass(&self.pod).await.map_err(|error| Failure::because("WaitingForLease", error))?;
         throttled(&self.context.starts, self.create_and_start(&container, sandbox, attempt)).await
     }
 

@@ -32,6 +32,7 @@ impl Job {
                 _ => {}
             }
         }
+        self.context.lease_gate.pass(&self.pod).await.map_err(|error| self.report_sandbox_failure(error))?;
         // containerd may have forgotten containers that still run.
         self.context.runtime.empty_cgroup(&self.cgroup()).await.map_err(|error| self.report_sandbox_failure(error))?;
         self.provide_devices().await?;

@@ -21,7 +21,6 @@ use keelson_copier::frame;
 use crate::sized::Images;
 pub use copies::Copies;
 pub use protocol::{Command, Notice, Role};
-pub use receiver::boot_time;
 pub use retire::{hand_over, set_aside};
 
 /// The first argument of an agent's binary that is to be one end of a session.

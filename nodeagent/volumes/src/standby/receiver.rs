@@ -15,16 +15,9 @@ use keelson_standby::replica::{self, Grant, Proof};
 use super::copies::{Copies, Locked};
 use super::journal::{self, Journal};
 use super::protocol::{COMPARED_BYTES, Image, Message, checksums};
+use crate::kernel::boot_time;
 use crate::moves::protocol::{Checksummer, Reply};
 use crate::sized::{Images, extents, pool};
-
-/// Reads CLOCK_BOOTTIME, which nobody can set, and which goes on while the machine is suspended.
-pub fn boot_time() -> Duration {
-    let mut now = libc::timespec { tv_sec: 0, tv_nsec: 0 };
-    // SAFETY: the call writes one `timespec`, and every supported kernel has this clock.
-    unsafe { libc::clock_gettime(libc::CLOCK_BOOTTIME, &raw mut now) };
-    Duration::new(now.tv_sec as u64, now.tv_nsec as u32)
-}
 
 fn out_of_order() -> io::Error {
     io::Error::other("the primary does not keep to the protocol")

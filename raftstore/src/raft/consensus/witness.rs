@@ -9,11 +9,11 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use keelson_wire::WITNESS_SCHEME;
 use openraft::Instant as _;
 
 use super::{Consensus, HANDOVER_TIMEOUT};
 
-const SCHEME_PREFIX: &str = "witness+";
 /// A witness campaigns after this many election timeouts without a leader. By then the others have tried at least twice.
 const CAMPAIGN_DELAY: u32 = 6;
 /// How much longer a response may take in a cluster with a witness, where it can queue behind entries on a slow link.
@@ -47,7 +47,7 @@ impl Consensus {
 
     /// Returns this member's client URLs as the member list is to show them.
     pub fn advertised(&self, urls: Vec<String>) -> Vec<String> {
-        let prefix = if self.is_witness(self.id()) { SCHEME_PREFIX } else { "" };
+        let prefix = if self.is_witness(self.id()) { WITNESS_SCHEME } else { "" };
         urls.iter().map(|url| format!("{prefix}{url}")).collect()
     }
 
@@ -56,7 +56,10 @@ impl Consensus {
             return self.is_witness.load(Ordering::Relaxed);
         }
         let state = self.machine.state();
-        state.members.get(&id).is_some_and(|member| member.client_urls.iter().any(|url| url.starts_with(SCHEME_PREFIX)))
+        state
+            .members
+            .get(&id)
+            .is_some_and(|member| member.client_urls.iter().any(|url| url.starts_with(WITNESS_SCHEME)))
     }
 
     /// Returns true if this member is a witness that has heard from a leader, or has voted, a short time ago.

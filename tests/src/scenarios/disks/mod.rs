@@ -5,6 +5,7 @@ mod claims;
 mod damage;
 mod database;
 mod deleted_claims;
+mod failover;
 mod moves;
 mod postgres;
 mod power_cuts;
@@ -29,7 +30,11 @@ use crate::harness::{
     kept_logs, self_checking,
 };
 
-pub const SCENARIOS: [Scenario<World>; 23] = [
+pub const SCENARIOS: [Scenario<World>; 27] = [
+    Scenario::apart("fast-failover", failover::fencing::stops_a_pod_before_it_is_replaced),
+    Scenario::apart("fast-failover-paused", failover::fencing::refuses_a_pod_that_outlives_its_lease).slow(),
+    Scenario::apart("fast-failover-restarts", failover::fencing::stops_pods_only_without_a_majority).slow(),
+    Scenario::apart("postgres-replication", failover::postgres::replication_loses_nothing).slow(),
     Scenario::apart("disks-power-cuts", || power_cuts::a_few(0)),
     Scenario::apart("disks-power-cuts-on-xfs", || power_cuts::a_few(1)).slow(),
     Scenario::apart("disks-damaged-files", damage::a_few),
@@ -55,7 +60,9 @@ pub const SCENARIOS: [Scenario<World>; 23] = [
     Scenario::apart("standby-old-writers", standbys::refuse_an_old_writer).slow(),
 ];
 
-pub const LONG: [Scenario<World>; 7] = [
+pub const LONG: [Scenario<World>; 9] = [
+    Scenario::apart("postgres-failover", failover::postgres::seeded),
+    Scenario::apart("standby-bench", volume_bench::standby),
     Scenario::apart("machine-power-cuts", power_cuts::many),
     Scenario::apart("every-file-damaged", damage::all),
     Scenario::apart("postgres-backups", backups::postgres::seeded),

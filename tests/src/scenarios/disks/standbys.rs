@@ -277,12 +277,12 @@ pub fn refuse_an_old_writer() -> Result<()> {
     let left = &cluster.workers[LEFT].0;
     cluster.allow_loss("1h")?;
     cluster.replicate(LEFT, "before-the-pause")?;
-    left.suspend("nodeagent")?;
+    left.within(|| left.suspend("nodeagent"))?;
     cluster.fence(LEFT)?;
     cluster.delete_pod()?;
     cluster.assert_one_instant(RIGHT, "before-the-pause")?;
     cluster.run_on(RIGHT, "echo newer >/data/mark")?;
-    left.resume()?;
+    left.within(|| left.resume())?;
     cluster.wait_for_standby("left")?;
     cluster.assert_one_instant(RIGHT, "newer")?;
     left.shell(&format!("test -z \"$(ls {}/mounts)\"", images_of(left)))?;

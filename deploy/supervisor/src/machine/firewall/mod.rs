@@ -18,9 +18,16 @@ use openings::Closed;
 
 pub use openings::{foreign_rules, has_legacy};
 
-/// What the CNI plugin and the node proxy put into the network where they run; a node's namespace takes its own with it.
-const NODE_TABLES: [&str; 6] =
-    ["keelson-cni", "keelson-dns", "keelson-services", "keelson-policies", "keelson-policies6", "keelson-pod-ports"];
+/// What the CNI plugin, the agent and the proxy put into the network where they run; a node's namespace takes its own with it.
+const NODE_TABLES: [&str; 7] = [
+    "keelson-cni",
+    "keelson-dns",
+    "keelson-fenced",
+    "keelson-services",
+    "keelson-policies",
+    "keelson-policies6",
+    "keelson-pod-ports",
+];
 const FAMILIES: [&str; 3] = ["ip", "ip6", "bridge"];
 
 /// Where nodes and pods have their addresses, as far as the machine forwards for them.

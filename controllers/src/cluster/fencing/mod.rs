@@ -1,0 +1,167 @@
+//! Replaces the fenced pods of a node whose lease has expired. [`takeover`] decides. Without such pods, nothing here runs.
+
+mod view;
+mod voters;
+mod writes;
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use k8s_openapi::api::core::v1::Node;
+use keelson_client::informer::Informer;
+use keelson_fencing::membership::Voters;
+use keelson_fencing::polling;
+use keelson_fencing::survey::Survey;
+use keelson_fencing::takeover::{self, Step};
+use keelson_objects::fencing::Fence;
+use keelson_process::BoxError;
+use tokio::time::Instant;
+
+use crate::framework::informers::FENCED;
+use crate::framework::{Context, Entry, entry};
+use crate::objects::{Pod, meta, pods};
+use voters::Surveyor;
+use writes::Writer;
+
+const NAME: &str = "fencing-controller";
+const PERIOD: Duration = Duration::from_millis(500);
+const PARALLEL_NODES: usize = 16;
+/// A node counts as abandoned when it has been tainted as unreachable for this long. The supervisor replaces a hung agent sooner.
+const ABANDONED_AFTER: Duration = Duration::from_secs(60);
+
+pub const ENTRY: Entry = Entry { name: NAME, prepare: |options| entry::with(options.nodes.store_peers.clone(), start) };
+
+async fn start(context: Arc<Context>, store_peers: Vec<String>) {
+    let (pods, nodes) = (context.informer_without_waiting(), context.informer_without_waiting());
+    tokio::join!(pods.synced(), nodes.synced());
+    let surveyor = Surveyor::new(context.client.clone(), store_peers);
+    let writer = Writer { client: context.client.clone(), events: context.events(NAME) };
+    context.spawn_vital(NAME, Controller { pods, nodes, surveyor, writer }.run());
+}
+
+struct Controller {
+    pods: Informer<Pod>,
+    nodes: Informer<Node>,
+    surveyor: Surveyor,
+    writer: Writer,
+}
+
+/// Since when this controller has seen a node in its state. The times in the object are from a wall clock, which may jump.
+#[derive(Default)]
+struct Seen {
+    fence: Option<(Fence, Instant)>,
+    unreachable: Option<Instant>,
+}
+
+impl Seen {
+    fn updated(self, node: &Node) -> Seen {
+        let since = |fence| self.fence.filter(|(known, _)| *known == fence).unwrap_or((fence, Instant::now()));
+        Seen {
+            fence: Fence::of(&node.metadata.annotations).map(since),
+            unreachable: view::is_unreachable(node).then(|| self.unreachable.unwrap_or_else(Instant::now)),
+        }
+    }
+}
+
+impl Controller {
+    async fn run(self) {
+        loop {
+            let mut pods = self.pods.subscribe_to(pods::is_fenced);
+            let mut nodes = self.nodes.subscribe_to(view::is_of_concern);
+            while self.work().is_empty() {
+                let is_open = tokio::select! {
+                    batch = pods.batch() => batch.is_some(),
+                    batch = nodes.batch() => batch.is_some(),
+                };
+                if !is_open {
+                    return;
+                }
+            }
+            drop((pods, nodes));
+            tokio::select! {
+                biased;
+                () = self.reconcile_until_idle() => {}
+                () = polling::poll(&self.surveyor) => {}
+            }
+        }
+    }
+
+    /// Returns the names of the nodes of concern, each with its fenced pods.
+    fn work(&self) -> BTreeMap<String, Vec<Arc<Pod>>> {
+        let mut work = BTreeMap::new();
+        for node in self.nodes.store().values().filter(|node| view::is_of_concern(node)) {
+            work.insert(meta::name(&node.metadata).to_owned(), Vec::new());
+        }
+        for pod in self.pods.by_index(FENCED, FENCED) {
+            work.entry(pods::node_name(&pod).to_owned()).or_default().push(pod);
+        }
+        work.retain(|node, _| self.nodes.get("", node).is_some());
+        work
+    }
+
+    async fn reconcile_until_idle(&self) {
+        let mut seen = HashMap::<String, Seen>::new();
+        loop {
+            let work = self.work();
+            if work.is_empty() {
+                return;
+            }
+            let statements = self.surveyor.statements_about(work.keys().cloned().collect());
+            let survey = Survey::of(&statements);
+            let mut reconciliations = Vec::new();
+            for (name, pods) in work {
+                let Some(node) = self.nodes.get("", &name) else { continue };
+                let (seen, survey) = (seen.remove(&name).unwrap_or_default().updated(&node), survey.as_ref());
+                reconciliations.push(async move {
+                    if let Err(error) = self.reconcile(&node, &pods, &seen, survey).await {
+                        tracing::warn!(node = name, %error, "cannot take a step of fencing, trying again");
+                    }
+                    (name, seen)
+                });
+            }
+            seen = futures::stream::iter(reconciliations).buffer_unordered(PARALLEL_NODES).collect().await;
+            tokio::time::sleep(PERIOD).await;
+        }
+    }
+
+    async fn reconcile(
+        &self,
+        node: &Node,
+        pods: &[Arc<Pod>],
+        seen: &Seen,
+        survey: Option<&Survey<'_>>,
+    ) -> Result<(), BoxError> {
+        let fence = seen.fence.as_ref().map(|(fence, _)| fence);
+        if fence.is_some() != view::is_tainted(node) {
+            return Ok(self.writer.set_fence(node, fence).await?);
+        }
+        let voters = survey.map(|survey| Voters::new(survey.membership));
+        let voters = voters.or_else(|| self.surveyor.has_no_store().then(Voters::default));
+        if let Some(voters) = voters.filter(|it| Voters::of(&node.metadata.annotations).as_ref() != Some(it)) {
+            return Ok(self.writer.set_voters(node, &voters).await?);
+        }
+        let Some(survey) = survey else { return Ok(()) };
+        let subject = takeover::Node {
+            name: meta::name(&node.metadata),
+            fence: seen.fence.as_ref().map(|(fence, since)| (view::stage(fence), since.elapsed())),
+            is_abandoned: seen.unreachable.is_some_and(|since| since.elapsed() >= ABANDONED_AFTER),
+            has_watchdog: view::has_watchdog(node),
+        };
+        let views: Vec<_> = pods.iter().map(|pod| view::pod(pod, node, fence)).collect();
+        let mut replacements = Vec::new();
+        for step in takeover::plan(survey, &subject, &views) {
+            match step {
+                Step::Revoke { epoch } => self.surveyor.revoke(subject.name, epoch).await?,
+                Step::Fence { stage, pods: added } => {
+                    let fence = view::advanced(fence, stage, added.into_iter().map(|index| &*pods[index]));
+                    self.writer.set_fence(node, Some(&fence)).await?;
+                }
+                Step::Replace(index) => replacements.push(self.writer.replace(&pods[index])),
+            }
+        }
+        // A webhook may deny the deletion of one tenant's pod, which must not keep another's.
+        Ok(futures::future::join_all(replacements).await.into_iter().collect::<Result<(), _>>()?)
+    }
+}

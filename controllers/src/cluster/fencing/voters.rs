@@ -1,0 +1,101 @@
+//! The controller's connections to the store's voters, and their latest statements.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use keelson_client::Client;
+use keelson_fencing::membership;
+use keelson_fencing::polling::{self, Asker, PERIOD, TIMEOUT};
+use keelson_process::BoxError;
+use keelson_wire::promises::{Membership, RevokeRequest, Statement, SurveyRequest};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+use tonic::Status;
+use tonic::transport::Channel;
+
+pub struct Surveyor {
+    client: Client,
+    /// The members to begin with, which name the others.
+    seeds: Vec<String>,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    nodes: Vec<String>,
+    membership: Membership,
+    responses: BTreeMap<String, Response>,
+    failing: BTreeSet<String>,
+}
+
+struct Response {
+    statement: Statement,
+    at: Instant,
+    voter: polling::Client,
+}
+
+impl Surveyor {
+    pub fn new(client: Client, seeds: Vec<String>) -> Surveyor {
+        Surveyor { client, seeds, state: Mutex::default() }
+    }
+
+    pub fn has_no_store(&self) -> bool {
+        self.seeds.is_empty()
+    }
+
+    /// Sets the nodes of the next surveys, and returns the recent statements. An old one would have a renewed lease revoked.
+    pub fn statements_about(&self, nodes: Vec<String>) -> Vec<Statement> {
+        let mut state = self.state.lock();
+        state.nodes = nodes;
+        state.responses.retain(|_, response| response.at.elapsed() < 2 * PERIOD);
+        state.responses.values().map(|response| response.statement.clone()).collect()
+    }
+
+    /// Asks all voters that respond, since some may have no way to the leader.
+    pub async fn revoke(&self, node: &str, epoch: i64) -> Result<(), BoxError> {
+        let mut requests = Vec::new();
+        for response in self.state.lock().responses.values() {
+            let (mut voter, request) = (response.voter.clone(), RevokeRequest { node: node.to_owned(), epoch });
+            requests.push(Box::pin(async move { voter.revoke(request).await }));
+        }
+        if requests.is_empty() {
+            return Err("no voter responds".into());
+        }
+        tracing::info!(node, epoch, "revoking a node's lease");
+        tokio::time::timeout(TIMEOUT, futures::future::select_ok(requests)).await??;
+        Ok(())
+    }
+}
+
+impl Asker for Surveyor {
+    fn urls(&self) -> BTreeSet<String> {
+        membership::urls(&self.state.lock().membership).chain(self.seeds.iter().cloned()).collect()
+    }
+
+    fn connect(&self, url: &str) -> Result<Channel, String> {
+        self.client.options().channel_to(url).map_err(|error| error.to_string())
+    }
+
+    async fn ask(&self, url: &str, mut voter: polling::Client) -> Result<(), Status> {
+        let nodes = self.state.lock().nodes.clone();
+        let statement = voter.survey(SurveyRequest { nodes }).await?.into_inner();
+        let mut state = self.state.lock();
+        if let Some(named) = &statement.membership
+            && (named.index > state.membership.index || named.cluster_id != state.membership.cluster_id)
+        {
+            state.membership = named.clone();
+        }
+        state.responses.insert(url.to_owned(), Response { statement, at: Instant::now(), voter });
+        Ok(())
+    }
+
+    fn note(&self, url: &str, error: Option<String>) {
+        let failing = &mut self.state.lock().failing;
+        let Some(error) = error else {
+            failing.remove(url);
+            return;
+        };
+        if failing.insert(url.to_owned()) {
+            tracing::warn!(voter = url, error, "a voter of the store says nothing about the nodes' leases");
+        }
+    }
+}

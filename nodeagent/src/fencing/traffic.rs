@@ -1,0 +1,98 @@
+//! Refuses the traffic of pods whose lease was revoked, on established connections too. In a VM that was paused, they still run.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::Node;
+use keelson_client::informer::Informer;
+use keelson_nftables::fields::meta;
+use keelson_nftables::{
+    Batch, Chain, Element, Error, Hook, IpVersion, Reject, Rule, Set, Table, Verdict, dump, priority,
+};
+use keelson_objects::fencing::Fence;
+
+use crate::node::routes::subnets;
+use crate::untrusted::blocking;
+
+const TABLE: &str = "keelson-fenced";
+/// While there are fenced pods, a table that a firewall's reload has removed is back after this.
+const REFRESH: Duration = Duration::from_secs(5);
+
+pub async fn run(nodes: &Informer<Node>) {
+    let mut changes = nodes.subscribe_to(|node| Fence::of(&node.metadata.annotations).is_some());
+    let (mut is_open, mut installed) = (nodes.synced().await, None);
+    while is_open {
+        let wanted: BTreeSet<IpAddr> = nodes.store().values().flat_map(|node| fenced_addresses(node)).collect();
+        let has_changed = installed.as_ref() != Some(&wanted);
+        installed = match blocking(move || install(&wanted, has_changed).map(|()| wanted)).await {
+            Ok(Ok(wanted)) => Some(wanted),
+            failure => {
+                tracing::warn!(?failure, "cannot refuse the traffic of fenced pods");
+                None
+            }
+        };
+        is_open = tokio::select! {
+            batch = changes.batch() => batch.is_some(),
+            () = tokio::time::sleep(REFRESH), if !installed.as_ref().is_some_and(BTreeSet::is_empty) => true,
+        };
+    }
+}
+
+/// A node can write its own annotations and its pods' addresses, so only those in its own range count.
+fn fenced_addresses(node: &Node) -> Vec<IpAddr> {
+    let Some(fence) = Fence::of(&node.metadata.annotations) else { return Vec::new() };
+    let subnets = subnets(node);
+    fence.pods.into_values().flatten().filter(|address| subnets.iter().any(|it| it.contains(address))).collect()
+}
+
+fn install(addresses: &BTreeSet<IpAddr>, has_changed: bool) -> Result<(), Error> {
+    let mut batch = Batch::default();
+    for version in IpVersion::BOTH {
+        let table = Table::new(version.family(), TABLE);
+        if dump::tables(version.family())?.iter().any(|name| name == TABLE) {
+            if !has_changed {
+                continue;
+            }
+            batch.delete_table(&table);
+        }
+        let elements: Vec<_> = addresses.iter().copied().filter(|it| version.has(*it)).map(Element::new).collect();
+        if !elements.is_empty() {
+            add_table(&mut batch, &table, version, elements);
+        }
+    }
+    if batch.is_empty() { Ok(()) } else { batch.commit() }
+}
+
+fn add_table(batch: &mut Batch, table: &Table, version: IpVersion, addresses: Vec<Element>) {
+    let pods = Set::new("pods", &[version.address_type()]);
+    batch.add_table(table);
+    batch.add_set(table, &pods);
+    batch.add_elements(table, &pods, addresses);
+    batch.add_chain(table, &Chain::filter("prerouting", Hook::Prerouting, priority::RAW));
+    // The resets for the node's own connections arrive on loopback, in the pod's name.
+    batch.add_rule(table, "prerouting", &Rule::new().begins(meta::IIFNAME, "lo\0").verdict(Verdict::Accept));
+    batch.add_rule(table, "prerouting", &Rule::new().among(&[version.source()], &pods).verdict(Verdict::Drop));
+    for (chain, hook) in [("forward", Hook::Forward), ("output", Hook::Output)] {
+        let to_pod = || Rule::new().among(&[version.destination()], &pods);
+        batch.add_chain(table, &Chain::filter(chain, hook, priority::FILTER));
+        // A reset makes a client connect again, where it would otherwise retransmit for a quarter of an hour.
+        batch.add_rule(table, chain, &to_pod().is(meta::L4PROTO, libc::IPPROTO_TCP as u8).reject(Reject::TcpReset));
+        batch.add_rule(table, chain, &to_pod().reject(Reject::Prohibited));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use keelson_objects::fencing::FENCE;
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_node_can_have_only_its_own_pods_refused() {
+        let fence = json!({"pods": {"own": ["10.0.1.5"], "foreign": ["10.0.2.5", "192.0.2.1"]}}).to_string();
+        let node = json!({"metadata": {"annotations": {FENCE: fence}}, "spec": {"podCIDR": "10.0.1.0/24"}});
+        assert_eq!(fenced_addresses(&serde_json::from_value(node).expect("a node")), [IpAddr::from([10, 0, 1, 5])]);
+    }
+}
