@@ -24,6 +24,8 @@ pub struct Node<'a> {
     /// The agent has been silent for long. Its guard may still renew the lease, as on a machine that has lost its disk.
     pub is_abandoned: bool,
     pub has_watchdog: bool,
+    /// The survey was asked for after the controller had seen pods under these leases. A node is rightly silent before its first pod.
+    pub is_survey_later: bool,
 }
 
 /// A pod that has not ended.
@@ -88,7 +90,7 @@ fn revocation(survey: &Survey<'_>, node: &Node<'_>, pods: &[Pod]) -> Option<Step
     let is_due = match survey.standing(node.name, lease)? {
         // This resets a machine with a watchdog, and so must not depend on its pods.
         Standing::Current => node.is_abandoned && (has_pods || node.has_watchdog),
-        _ => has_pods,
+        _ => has_pods && node.is_survey_later,
     };
     is_due.then_some(Step::Revoke { epoch: lease.epoch })
 }

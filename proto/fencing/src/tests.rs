@@ -13,6 +13,9 @@ use crate::voter::{Ledger, Position};
 use crate::{EXPIRY, LEASE, LeaseId, RESET_WAIT};
 
 const ID: LeaseId = LeaseId { cluster: 7, epoch: 0 };
+const NODE: Node<'_> =
+    Node { name: "node", fence: None, is_abandoned: false, has_watchdog: false, is_survey_later: true };
+const POD: Pod = Pod { binding: Binding::Bound(ID), is_listed: false, is_stranded: false };
 
 fn membership(sets: &[&[u64]]) -> Membership {
     let voter = |&id| Voter { id, url: format!("https://127.0.0.{id}") };
@@ -84,7 +87,7 @@ fn only_a_machine_with_a_watchdog_counts_as_reset() {
     let survey = Survey::of(&statements).expect("a quorum");
     let plan = |has_watchdog, age| {
         let fence = Some((Stage::Stopped, age));
-        takeover::plan(&survey, &Node { name: "node", fence, is_abandoned: true, has_watchdog }, &[])
+        takeover::plan(&survey, &Node { fence, is_abandoned: true, has_watchdog, ..NODE }, &[])
     };
     assert_eq!(plan(true, RESET_WAIT), [Step::Fence { stage: Stage::Reset, pods: Vec::new() }]);
     assert_eq!(plan(true, RESET_WAIT / 2), []);
@@ -95,8 +98,15 @@ fn only_a_machine_with_a_watchdog_counts_as_reset() {
 fn a_node_that_renews_without_an_agent_loses_its_lease() {
     let statements = statements(Duration::ZERO);
     let survey = Survey::of(&statements).expect("a quorum");
-    let pods = [Pod { binding: Binding::Bound(ID), is_listed: false, is_stranded: false }];
-    let node = |is_abandoned| Node { name: "node", fence: None, is_abandoned, has_watchdog: false };
-    assert_eq!(takeover::plan(&survey, &node(false), &pods), []);
-    assert_eq!(takeover::plan(&survey, &node(true), &pods), [Step::Revoke { epoch: 0 }]);
+    let node = |is_abandoned| Node { is_abandoned, ..NODE };
+    assert_eq!(takeover::plan(&survey, &node(false), &[POD]), []);
+    assert_eq!(takeover::plan(&survey, &node(true), &[POD]), [Step::Revoke { epoch: 0 }]);
+}
+
+#[test]
+fn silence_from_before_a_nodes_first_pod_revokes_nothing() {
+    let statements = statements(EXPIRY);
+    let survey = Survey::of(&statements).expect("a quorum");
+    assert_eq!(takeover::plan(&survey, &Node { is_survey_later: false, ..NODE }, &[POD]), []);
+    assert_eq!(takeover::plan(&survey, &NODE, &[POD]), [Step::Revoke { epoch: 0 }]);
 }

@@ -27,6 +27,8 @@ pub struct Situation {
     pub max_loss: Option<Duration>,
     /// True if a pod of the group has a further volume on the primary, and so could not start on the standby.
     pub is_tied: bool,
+    /// A failover would then lose writes, and start no pod.
+    pub is_standby_cordoned: bool,
     /// Microseconds since the epoch.
     pub now: u64,
 }
@@ -113,6 +115,8 @@ fn obstacle(situation: &Situation, max_loss: Option<Duration>) -> Option<String>
         "its node is not fenced"
     } else if situation.max_loss < max_loss {
         "its limit for the loss was lowered"
+    } else if situation.is_standby_cordoned {
+        "its standby's node is cordoned"
     } else if situation.is_tied {
         "its pod also uses a volume without a standby"
     } else {

@@ -28,8 +28,16 @@ impl World {
         let proof = Some(Proof { generation: 0, at: Duration::ZERO, time: 0 });
         let holding = Holding { record: Some(grants[0].record(7, 0, None)), proof, image_generation: None };
         let (primary, max_loss) = (Health::Fenced, Some(60 * SECOND));
-        let situation =
-            Situation { group, primary, is_in_use: false, is_fresh: true, max_loss, is_tied: false, now: 0 };
+        let situation = Situation {
+            group,
+            primary,
+            is_in_use: false,
+            is_fresh: true,
+            max_loss,
+            is_tied: false,
+            is_standby_cordoned: false,
+            now: 0,
+        };
         World { situation, grants, holdings: vec![holding; 2], now: 30 * SECOND }
     }
 
@@ -86,6 +94,7 @@ fn what_forbids_an_automatic_failover_and_what_a_manual_one() {
     check(|it| it.situation.max_loss = None, "b");
     check(|it| it.situation.primary = Health::Down, "b");
     check(|it| it.situation.is_tied = true, "b");
+    check(|it| it.situation.is_standby_cordoned = true, "b");
     check(|it| it.now = 55 * SECOND, "b");
     check(|it| it.holdings[1].proof = None, "b");
     check(|it| it.holdings[1].proof.as_mut().unwrap().generation = 3, "b");

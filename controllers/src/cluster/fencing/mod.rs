@@ -4,7 +4,7 @@ mod view;
 mod voters;
 mod writes;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -52,14 +52,22 @@ struct Controller {
 #[derive(Default)]
 struct Seen {
     fence: Option<(Fence, Instant)>,
+    /// The cluster IDs and epochs of the pods' leases.
+    leases: Option<(BTreeSet<(u64, i64)>, Instant)>,
     unreachable: Option<Instant>,
 }
 
+/// Returns the value with the time since which it has been seen.
+fn since<T: PartialEq>(before: Option<(T, Instant)>, value: T) -> (T, Instant) {
+    before.filter(|(known, _)| *known == value).unwrap_or((value, Instant::now()))
+}
+
 impl Seen {
-    fn updated(self, node: &Node) -> Seen {
-        let since = |fence| self.fence.filter(|(known, _)| *known == fence).unwrap_or((fence, Instant::now()));
+    fn updated(self, node: &Node, pods: &[Arc<Pod>]) -> Seen {
+        let leases = pods.iter().filter_map(|pod| pods::lease_binding(pod).lease());
         Seen {
-            fence: Fence::of(&node.metadata.annotations).map(since),
+            fence: Fence::of(&node.metadata.annotations).map(|fence| since(self.fence, fence)),
+            leases: Some(since(self.leases, leases.map(|id| (id.cluster, id.epoch)).collect())),
             unreachable: view::is_unreachable(node).then(|| self.unreachable.unwrap_or_else(Instant::now)),
         }
     }
@@ -108,12 +116,13 @@ impl Controller {
             if work.is_empty() {
                 return;
             }
-            let statements = self.surveyor.statements_about(work.keys().cloned().collect());
+            let (statements, asked_at) = self.surveyor.statements_about(work.keys().cloned().collect());
             let survey = Survey::of(&statements);
             let mut reconciliations = Vec::new();
             for (name, pods) in work {
                 let Some(node) = self.nodes.get("", &name) else { continue };
-                let (seen, survey) = (seen.remove(&name).unwrap_or_default().updated(&node), survey.as_ref());
+                let (seen, survey) =
+                    (seen.remove(&name).unwrap_or_default().updated(&node, &pods), survey.as_ref().zip(asked_at));
                 reconciliations.push(async move {
                     if let Err(error) = self.reconcile(&node, &pods, &seen, survey).await {
                         tracing::warn!(node = name, %error, "cannot take a step of fencing, trying again");
@@ -131,23 +140,24 @@ impl Controller {
         node: &Node,
         pods: &[Arc<Pod>],
         seen: &Seen,
-        survey: Option<&Survey<'_>>,
+        survey: Option<(&Survey<'_>, Instant)>,
     ) -> Result<(), BoxError> {
         let fence = seen.fence.as_ref().map(|(fence, _)| fence);
         if fence.is_some() != view::is_tainted(node) {
             return Ok(self.writer.set_fence(node, fence).await?);
         }
-        let voters = survey.map(|survey| Voters::new(survey.membership));
+        let voters = survey.map(|(survey, _)| Voters::new(survey.membership));
         let voters = voters.or_else(|| self.surveyor.has_no_store().then(Voters::default));
         if let Some(voters) = voters.filter(|it| Voters::of(&node.metadata.annotations).as_ref() != Some(it)) {
             return Ok(self.writer.set_voters(node, &voters).await?);
         }
-        let Some(survey) = survey else { return Ok(()) };
+        let Some((survey, asked_at)) = survey else { return Ok(()) };
         let subject = takeover::Node {
             name: meta::name(&node.metadata),
             fence: seen.fence.as_ref().map(|(fence, since)| (view::stage(fence), since.elapsed())),
             is_abandoned: seen.unreachable.is_some_and(|since| since.elapsed() >= ABANDONED_AFTER),
             has_watchdog: view::has_watchdog(node),
+            is_survey_later: seen.leases.as_ref().is_some_and(|(_, since)| *since <= asked_at),
         };
         let views: Vec<_> = pods.iter().map(|pod| view::pod(pod, node, fence)).collect();
         let mut replacements = Vec::new();

@@ -29,6 +29,7 @@ struct State {
 
 struct Response {
     statement: Statement,
+    asked_at: Instant,
     at: Instant,
     voter: polling::Client,
 }
@@ -42,12 +43,14 @@ impl Surveyor {
         self.seeds.is_empty()
     }
 
-    /// Sets the nodes of the next surveys, and returns the recent statements. An old one would have a renewed lease revoked.
-    pub fn statements_about(&self, nodes: Vec<String>) -> Vec<Statement> {
+    /// Sets the nodes of the next surveys, and returns the recent statements with the time of the earliest request.
+    pub fn statements_about(&self, nodes: Vec<String>) -> (Vec<Statement>, Option<Instant>) {
         let mut state = self.state.lock();
         state.nodes = nodes;
+        // An old statement would have a renewed lease revoked.
         state.responses.retain(|_, response| response.at.elapsed() < 2 * PERIOD);
-        state.responses.values().map(|response| response.statement.clone()).collect()
+        let statements = state.responses.values().map(|response| response.statement.clone()).collect();
+        (statements, state.responses.values().map(|response| response.asked_at).min())
     }
 
     /// Asks all voters that respond, since some may have no way to the leader.
@@ -76,7 +79,7 @@ impl Asker for Surveyor {
     }
 
     async fn ask(&self, url: &str, mut voter: polling::Client) -> Result<(), Status> {
-        let nodes = self.state.lock().nodes.clone();
+        let (nodes, asked_at) = (self.state.lock().nodes.clone(), Instant::now());
         let statement = voter.survey(SurveyRequest { nodes }).await?.into_inner();
         let mut state = self.state.lock();
         if let Some(named) = &statement.membership
@@ -84,7 +87,7 @@ impl Asker for Surveyor {
         {
             state.membership = named.clone();
         }
-        state.responses.insert(url.to_owned(), Response { statement, at: Instant::now(), voter });
+        state.responses.insert(url.to_owned(), Response { statement, asked_at, at: Instant::now(), voter });
         Ok(())
     }
 

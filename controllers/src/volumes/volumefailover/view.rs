@@ -69,6 +69,7 @@ impl Caches {
         let claims = members.iter().filter_map(|member| claim_key(member));
         let users = Vec::from_iter(claims.flat_map(|claim| self.pods.by_index(CLAIM, &claim)));
         let limits = members.iter().map(|member| limit_of(&*self.claim(member)?).ok()?);
+        let standby = volume.standby().and_then(|node| self.nodes.get("", node));
         let situation = Situation {
             group: members.iter().map(|member| state(member)).collect(),
             primary: health(self.nodes.get("", &volume.node).as_deref(), &volume),
@@ -76,6 +77,7 @@ impl Caches {
             is_fresh: false,
             max_loss: limits.min().flatten(),
             is_tied: users.iter().any(|pod| !pods::is_finished(pod) && self.is_tied(pod, &volume)),
+            is_standby_cordoned: standby.and_then(|node| node.spec.as_ref()?.unschedulable) == Some(true),
             now: Timestamp::now().as_microsecond().unsigned_abs(),
         };
         Some(View { object, volume, members, situation })

@@ -10,7 +10,6 @@ mod requests;
 mod rollback;
 pub mod room;
 pub mod snapshot;
-#[allow(dead_code)]
 pub mod standbys;
 
 use clap::Subcommand;

@@ -186,7 +186,8 @@ fn take_over(world: &mut World, server: usize, survey: &Survey<'_>, node: usize,
         is_listed: key(pod).is_some_and(|key| listed.contains(&key)),
         is_stranded: fence.is_some() || is_abandoned,
     });
-    let subject = takeover::Node { name: NAMES[node], fence, is_abandoned, has_watchdog: false };
+    // These guards renew also without pods, so any silence counts.
+    let subject = takeover::Node { name: NAMES[node], fence, is_abandoned, has_watchdog: false, is_survey_later: true };
     for step in takeover::plan(survey, &subject, &Vec::from_iter(views)) {
         match step {
             takeover::Step::Revoke { epoch } => world.write(server, move |world| store::revoke(world, node, epoch)),

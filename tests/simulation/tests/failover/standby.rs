@@ -158,6 +158,7 @@ fn situation(world: &World, [pods, nodes, volumes]: [&Objects; 3], is_fresh: boo
         is_fresh,
         max_loss: Some(MAX_LOSS),
         is_tied: false,
+        is_standby_cordoned: false,
         // A wall clock can show anything.
         now: 0,
     }

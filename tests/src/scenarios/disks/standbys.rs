@@ -152,7 +152,7 @@ impl Cluster {
 
 pub fn shorten_drains() -> Result<()> {
     let cluster = Cluster::start()?;
-    for words in ["volumes", "why pvc/db", "plan lose left"] {
+    for words in ["volumes", "status", "why pvc/db", "plan lose left"] {
         eventually(&format!("`{words}` shows the lag"), || {
             let said = cluster.keelson(words).unwrap_or_else(|error| error.to_string());
             if said.contains("right (<15s behind)") { Ok(()) } else { Err(said.into()) }
