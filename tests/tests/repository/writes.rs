@@ -34,6 +34,7 @@ const EXCEPTIONS: &[(&str, &[&str], &str)] = &[
     ("deploy/supervisor/src/processes/supervisor.rs", &[".append(true)"], "logs and a lock"),
     ("deploy/supervisor/src/runtime/loaded_images.rs", &["hard_link("], "further names of blobs"),
     ("nodeagent/src/cri/socket.rs", &["hard_link("], "further names of a socket"),
+    ("nodeagent/src/guard/watchdog.rs", &[".write(true)"], "a device"),
     ("nodeagent/src/runtime/declared_volumes.rs", &["File::create", "hard_link("], "made anew for each container"),
     ("nodeagent/src/runtime/logs.rs", &[".write(true)"], "named pipes"),
     ("nodeagent/src/runtime/stdin.rs", &[".write(true)"], "a named pipe"),

@@ -33,7 +33,7 @@ pub fn maybe_inject(world: &mut World, is_gentle: bool) {
         2 => store::change_voters(world, machine, other),
         3 => begin(world, machine, Condition::SlowDisk, until),
         4 => begin(world, machine, Condition::StaleWatch, until),
-        // If both hang, only the refusal of traffic and the generations are left, as in a paused VM.
+        // If both hang, only the traffic filter and the generations are left, as in a paused VM.
         5 if !world.suffers(machine, Condition::GuardHangs) => begin(world, machine, Condition::AgentHangs, until),
         6 if !world.suffers(machine, Condition::AgentHangs) => begin(world, machine, Condition::GuardHangs, until),
         7 | 8 => cut_power(world, machine, until),
