@@ -142,6 +142,7 @@ impl Run {
         let _ = actors.goal.send(Some(end));
         let mut watchings = Vec::new();
         for watcher in actors.watchers {
+            self.executor.wait_for(&watcher).await?;
             watchings.push(ended(watcher.await)?);
         }
         let mut deaths = 0;

@@ -108,6 +108,14 @@ impl Executor {
         self.cluster.may_die()
     }
 
+    /// Waits for a task that needs the store. A kill point can end a member at any time, also after the healing.
+    pub(crate) async fn wait_for<T>(&mut self, task: &tokio::task::JoinHandle<T>) -> Result<()> {
+        while self.may_die() && !task.is_finished() {
+            self.wait(Instant::now() + PAUSE).await?;
+        }
+        Ok(())
+    }
+
     /// Until then, members that fell by themselves are found.
     async fn wait(&mut self, until: Instant) -> Result<()> {
         loop {
