@@ -27,9 +27,9 @@ pub async fn unbind(context: &Context, pod: &Pod) -> Result<(), Error> {
         Some(_) => ("InvalidRequest", "its value must be \"true\" or \"false\""),
     };
     let message = format!("{REQUEST} has no effect: {cause}");
-    write(context, pod, "False", reason, &message).await?;
+    // The warning comes first, because a write whose response is lost is not repeated.
     PodEvents::new(&context.recorder, pod).pod_warning("NoFastFailover", &message);
-    Ok(())
+    write(context, pod, "False", reason, &message).await
 }
 
 async fn write(context: &Context, pod: &Pod, status: &str, reason: &str, message: &str) -> Result<(), Error> {

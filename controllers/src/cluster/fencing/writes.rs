@@ -58,7 +58,10 @@ impl Writer {
         let (api, name) = (self.client.namespaced::<Pod>(meta::namespace(&pod.metadata)), meta::name(&pod.metadata));
         let mut options = DeleteOptions::of_uid(meta::uid(&pod.metadata)).grace_period_seconds(0);
         options.resource_version.clone_from(&pod.metadata.resource_version);
-        if !was_written(api.delete(name, &options).await)? {
+        let outcome = was_written(api.delete(name, &options).await);
+        // If only the response was lost, no later round would find the pod and record the event.
+        let is_gone = outcome.is_err() && api.find(name).await?.is_none_or(|now| now.metadata.uid != pod.metadata.uid);
+        if !is_gone && !outcome? {
             return Ok(());
         }
         let message = format!("Deleted, because node {} has no lease under which it could run", pods::node_name(pod));

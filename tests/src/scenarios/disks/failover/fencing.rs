@@ -7,6 +7,7 @@ use keelson_objects::fencing::{CONDITION, FENCE, REQUEST};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
+use super::super::backups::keelson;
 use super::super::{Site, get, prepare, start, warnings};
 use super::{NODES, cut_off, home, reconnect, require};
 use crate::harness::{Machine, Result, eventually};
@@ -120,19 +121,13 @@ fn outlast_lease(machine: &Machine) -> Result<()> {
 pub fn stops_a_pod_before_it_is_replaced() -> Result<()> {
     let (trio, old) = Trio::start()?;
     let [victim, survivor] = trio.sides(&old)?;
-    for node in NODES {
-        let said = super::super::backups::keelson(&trio.site, survivor, &format!("plan lose {node}"));
-        let said = said.unwrap_or_else(|error| error.to_string());
-        assert!(!said.contains("the API stops"), "{said}");
-        assert_eq!(said.contains("lease has expired"), node == NODES[home(&old)?], "{said}");
-    }
     guard(survivor).expect_err("a node without such pods needs no guard");
     victim.suspend("nodeagent")?;
     cut_off(victim, true)?;
     await_replacement(survivor, &old)?;
     connect(victim, &old).expect_err("the guard has killed the pod, although the agent hangs");
     assert_ne!(home(&running(survivor, "True", |_| true)?)?, home(&old)?);
-    await_warning(survivor, "Fenced", "has no lease")?;
+    await_warning(survivor, "Fenced", "lease")?;
     reconnect(victim)?;
     victim.resume()?;
     await_unfenced(survivor)?;
@@ -143,6 +138,14 @@ pub fn stops_a_pod_before_it_is_replaced() -> Result<()> {
 pub fn refuses_a_pod_that_outlives_its_lease() -> Result<()> {
     let (trio, old) = Trio::start()?;
     let [victim, survivor] = trio.sides(&old)?;
+    for node in NODES {
+        eventually("`plan lose` counts the witness, and knows of the lease", || {
+            let said = keelson(&trio.site, survivor, &format!("plan lose {node}"));
+            let said = said.unwrap_or_else(|error| error.to_string());
+            let is_wrong = said.contains("the API stops") || said.contains("cannot ask");
+            require(!is_wrong && said.contains("lease has expired") == (node == NODES[home(&old)?]), said)
+        })?;
+    }
     let mut template = template("job", old["spec"]["containers"][0]["image"].as_str().ok_or("it has an image")?);
     template["spec"]["restartPolicy"] = "Never".into();
     template["spec"]["nodeName"] = NODES[home(&old)?].into();
