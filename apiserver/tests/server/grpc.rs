@@ -94,3 +94,44 @@ async fn a_paused_leader_cannot_write_after_its_term() {
     assert_eq!(refused.code, 409, "{}", String::from_utf8_lossy(&refused.body));
     assert_eq!(create(&mut client, "", "configmaps", object("c"), guard("two", 4)).await.code, 201);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_watch_leaves_out_only_what_its_view_names() {
+    let cluster = Cluster::start().await;
+    let mut client = cluster.grpc("kcm").await;
+    // The view, the number of events, and whether their objects have data and managedFields.
+    let table = [
+        (None, 3, (true, true)),
+        (Some("of-a-later-release"), 3, (true, true)),
+        (Some("no-managed-fields"), 3, (true, false)),
+        (Some("ownership"), 2, (false, false)),
+    ];
+    for (view, expected_events, expected_parts) in table {
+        let mut request =
+            tonic::Request::new(WatchRequest { target: target("", "configmaps", ""), ..WatchRequest::default() });
+        if let Some(view) = view {
+            request.metadata_mut().insert("keelson-watch-view", view.parse().expect("a header"));
+        }
+        let mut watch = client.watch(request).await.expect("a watch").into_inner();
+        let object = |value: &str| json!({"metadata": {"name": "a"}, "data": {"k": value}});
+        assert_eq!(create(&mut client, "", "configmaps", object("1"), None).await.code, 201);
+        for (verb, body) in [(Verb::Update, object("2").to_string()), (Verb::Delete, String::new())] {
+            let target = target("", "configmaps", "a");
+            let request = CallRequest { verb: verb.into(), target, body: body.into(), ..CallRequest::default() };
+            assert_eq!(call(&mut client, request).await.code, 200);
+        }
+        let mut kinds = Vec::new();
+        while kinds.last() != Some(&watch_event::Type::Deleted) {
+            let events = watch.message().await.expect("a message").expect("an open stream").events;
+            assert!(!events.is_empty());
+            for event in events {
+                let seen: Value = serde_json::from_slice(&event.object).expect("JSON");
+                assert_eq!((&seen["kind"], &seen["metadata"]["name"]), (&json!("ConfigMap"), &json!("a")));
+                let parts = (seen["data"].is_object(), seen["metadata"]["managedFields"].is_array());
+                assert_eq!(parts, expected_parts, "{view:?}");
+                kinds.push(event.r#type());
+            }
+        }
+        assert_eq!(kinds.len(), expected_events, "{view:?}");
+    }
+}

@@ -201,7 +201,7 @@ impl<K: Serialize + DeserializeOwned> Api<K> {
 impl<K: DeserializeOwned> Api<K> {
     /// One watch stream; it ends when the server ends it. [`crate::informer`] keeps one up.
     pub async fn watch(&self, options: &WatchOptions) -> Result<WatchStream<K>, Error> {
-        self.client.watch(self.target("", ""), options).await.map(WatchStream::new)
+        self.client.watch(self.target("", ""), options, None).await.map(WatchStream::new)
     }
 }
 

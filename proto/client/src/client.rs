@@ -118,7 +118,12 @@ impl Client {
         Err(Error::Api(status_error(&response.body, response.code)))
     }
 
-    pub(crate) async fn watch(&self, target: wire::Target, options: &WatchOptions) -> Result<Events, Error> {
+    pub(crate) async fn watch(
+        &self,
+        target: wire::Target,
+        options: &WatchOptions,
+        view: Option<&'static str>,
+    ) -> Result<Events, Error> {
         let timeout = options.timeout.map_or(0, |timeout| timeout.as_secs().max(1));
         let request = wire::WatchRequest {
             target: Some(target),
@@ -137,7 +142,7 @@ impl Client {
             allow_bookmarks: true,
             timeout_seconds: i64::try_from(timeout).unwrap_or(i64::MAX),
         };
-        let (stream, server) = self.transport.watch(request).await?;
+        let (stream, server) = self.transport.watch(request, view).await?;
         Ok(Events::new(self.transport.clone(), stream, server))
     }
 }

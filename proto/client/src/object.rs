@@ -55,6 +55,11 @@ impl Resource {
 
 /// What a cache can hold.
 pub trait Cached: DeserializeOwned + Send + Sync + 'static {
+    /// Internal to Keelson. Names the view that an informer asks the API server for, which leaves out what this type does
+    /// not read. A server that does not know the view sends every event with its whole object.
+    #[doc(hidden)]
+    const WATCH_VIEW: &'static str = "no-managed-fields";
+
     fn key(&self) -> ObjectKey;
 
     fn uid(&self) -> &str;

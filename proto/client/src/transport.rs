@@ -15,6 +15,7 @@ use keelson_process::identity::{Bundle, TlsMaterial, incarnation::Component, ser
 use keelson_wire::api::api_client::ApiClient;
 use keelson_wire::api::{CallRequest, CallResponse, Verb, WatchRequest, WatchResponse};
 use parking_lot::Mutex;
+use tonic::metadata::MetadataValue;
 use tonic::transport::{Channel, ClientTlsConfig, Endpoint, Identity};
 use tonic::{Request, Status, Streaming};
 
@@ -31,6 +32,8 @@ const MAX_RESPONSE: usize = 256 << 20;
 /// A watcher that reads slowly holds at most this much of the connection.
 const STREAM_WINDOW: u32 = 1 << 20;
 const CONNECTION_WINDOW: u32 = 16 << 20;
+/// Carries [`crate::Cached::WATCH_VIEW`].
+const VIEW_HEADER: &str = "keelson-watch-view";
 
 type Connector = Box<dyn Fn(&Endpoint) -> Channel + Send + Sync>;
 static CONNECTOR: OnceLock<Connector> = OnceLock::new();
@@ -145,10 +148,17 @@ impl Transport {
     }
 
     /// The stream, and the server that it comes from.
-    pub(crate) async fn watch(&self, watch: WatchRequest) -> Result<(Streaming<WatchResponse>, Arc<str>), Error> {
+    pub(crate) async fn watch(
+        &self,
+        watch: WatchRequest,
+        view: Option<&'static str>,
+    ) -> Result<(Streaming<WatchResponse>, Arc<str>), Error> {
         let server = self.choice.current();
         let mut line = self.line(&server)?;
         let mut request = Request::new(watch);
+        if let Some(view) = view {
+            request.metadata_mut().insert(VIEW_HEADER, MetadataValue::from_static(view));
+        }
         trace::inject(request.metadata_mut());
         match self.response_of(&server, Box::pin(line.watch(request))).await {
             Ok(response) => Ok((response.into_inner(), server)),

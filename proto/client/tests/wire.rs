@@ -9,7 +9,7 @@ use std::task::{Context, Waker};
 use bytes::Bytes;
 use k8s_openapi::api::core::v1::ConfigMap;
 use keelson_client::informer::{Event, Informer, InformerOptions};
-use keelson_client::{Client, ClientOptions, LeaderGuard};
+use keelson_client::{Client, ClientOptions, LeaderGuard, WatchOptions};
 use keelson_process::Shutdown;
 use keelson_wire::api::api_server::{Api, ApiServer};
 use keelson_wire::api::watch_event::Type;
@@ -27,6 +27,7 @@ type Events = mpsc::Sender<Result<WatchResponse, Status>>;
 struct Script {
     responses: Arc<Mutex<VecDeque<CallResponse>>>,
     calls: Arc<Mutex<Vec<CallRequest>>>,
+    views: Arc<Mutex<Vec<Option<String>>>>,
     watches: Option<mpsc::UnboundedSender<(WatchRequest, Events)>>,
 }
 
@@ -45,6 +46,8 @@ impl Api for Script {
     type WatchStream = ReceiverStream<Result<WatchResponse, Status>>;
 
     async fn watch(&self, request: Request<WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
+        let view = request.metadata().get("keelson-watch-view").map(|view| view.to_str().unwrap().to_owned());
+        self.views.lock().unwrap().push(view);
         let (sender, receiver) = mpsc::channel(16);
         let watches = self.watches.as_ref().ok_or_else(|| Status::failed_precondition("no watches here"))?;
         watches.send((request.into_inner(), sender)).map_err(|_| Status::unavailable("the test is over"))?;
@@ -139,6 +142,17 @@ async fn an_informer_follows_resumes_and_starts_over() {
     assert_eq!(describe(subscription.next().await), "added c 11");
     shutdown.begin();
     assert_eq!(describe(subscription.next().await), "end");
+}
+
+#[tokio::test]
+async fn an_informer_asks_for_no_managed_fields_and_a_plain_watch_for_whole_objects() {
+    let (sender, mut watches) = mpsc::unbounded_channel();
+    let script = Script { watches: Some(sender), ..Script::default() };
+    let client = client(&[format!("http://{}", serve(script.clone()).await)]);
+    let _informer = Informer::<ConfigMap>::start(&client, InformerOptions::default(), &Shutdown::new());
+    let _open = watches.recv().await.unwrap();
+    client.all::<ConfigMap>().watch(&WatchOptions::default()).await.unwrap();
+    assert_eq!(*script.views.lock().unwrap(), [Some("no-managed-fields".to_owned()), None]);
 }
 
 #[tokio::test]

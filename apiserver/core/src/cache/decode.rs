@@ -138,7 +138,17 @@ pub(super) fn assemble(
     let brace = inside_metadata(served).ok_or(Malformed::NoObject)?;
     let (json, version_at) = splice(served, brace, revision);
     let (json, trace) = if kind.traced { trace::split(json) } else { (json, None) };
-    Ok(Entry { key: key.into(), revision, json: json.into(), version_at, trace, labels, fields, foreign: None })
+    Ok(Entry {
+        key: key.into(),
+        revision,
+        json: json.into(),
+        version_at,
+        managed_fields_at: Default::default(),
+        trace,
+        labels,
+        fields,
+        foreign: None,
+    })
 }
 
 /// Puts `"resourceVersion":"<revision>"` behind the brace that opens metadata.

@@ -1,6 +1,7 @@
 //! One cached object: its bytes as clients get them, and the little that selectors ask for.
 
 use std::borrow::Borrow;
+use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -20,6 +21,8 @@ pub struct Entry {
     pub(super) json: Json,
     /// Where the digits of the resourceVersion lie in `json`.
     pub(super) version_at: (u32, u32),
+    /// Where managedFields lie in `json`, once a watcher has asked. The range is empty if there are none.
+    pub(super) managed_fields_at: OnceLock<Range<u32>>,
     pub(super) trace: Option<Box<Cut>>,
     pub(super) labels: Texts,
     /// Values of the kind's selectable fields, in the kind's order.

@@ -28,6 +28,7 @@ mod kind_cache;
 mod kinds;
 mod listeners;
 mod listing;
+mod managed_fields;
 pub(crate) mod node_view;
 mod outline;
 mod own_write;

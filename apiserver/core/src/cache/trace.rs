@@ -58,6 +58,7 @@ impl Entry {
             Some(_) => Arc::new(Entry {
                 key: self.key.clone(),
                 json: self.traced_json().into(),
+                managed_fields_at: Default::default(),
                 trace: None,
                 labels: Default::default(),
                 fields: Default::default(),

@@ -22,6 +22,7 @@ use tonic::{Request as Call, Response, Status, metadata::MetadataMap};
 use super::received::Received;
 use super::relay;
 use super::relay::Relay;
+use super::view::{self, View};
 use crate::aggregation::{Remote, Remotes};
 use crate::audit::Origin;
 use crate::authentication::User;
@@ -248,7 +249,7 @@ impl Calls {
                     if request.options.timeout_seconds == 1 {
                         stream.bookmark_at_once();
                     }
-                    Ok((200, events(stream).boxed()))
+                    Ok((200, events(stream, View::from_header(caller.header(view::HEADER))).boxed()))
                 }
                 _ => Err(StatusError::internal("the response to a watch is an object")),
             }
@@ -291,7 +292,8 @@ impl Calls {
 
     async fn stream(&self, caller: Caller, watch: WatchRequest) -> BoxStream<'static, WatchResponse> {
         self.open_watch(&caller, watch).await.unwrap_or_else(|error| {
-            let failure = event(&WatchItem::Error(error.status().to_bytes().into()));
+            let failure =
+                WatchEvent { r#type: watch_event::Type::Error.into(), object: error.status().to_bytes().into() };
             stream::iter([WatchResponse { events: vec![failure] }]).boxed()
         })
     }
@@ -333,16 +335,20 @@ fn response(reply: Reply) -> CallResponse {
     CallResponse { code: i32::from(reply.code), body, warnings: reply.warnings }
 }
 
-fn events(watch: Box<WatchStream>) -> impl Stream<Item = WatchResponse> {
-    stream::unfold(watch, |mut watch| async move {
-        let items = watch.next().await?;
-        // The workers of the REST listener have most to do.
-        yielding::give_way(SAME_EVENT);
-        Some((WatchResponse { events: items.iter().map(event).collect() }, watch))
+fn events(watch: Box<WatchStream>, view: View) -> impl Stream<Item = WatchResponse> {
+    stream::unfold(watch, move |mut watch| async move {
+        let mut events = Vec::new();
+        while events.is_empty() {
+            let items = watch.next().await?;
+            // The workers of the REST listener have most to do.
+            yielding::give_way(SAME_EVENT);
+            events.extend(items.iter().filter_map(|item| Some(event(item, view.object(&watch.kind, item)?))));
+        }
+        Some((WatchResponse { events }, watch))
     })
 }
 
-fn event(item: &WatchItem) -> WatchEvent {
+fn event(item: &WatchItem, object: Bytes) -> WatchEvent {
     let kind = match item.kind() {
         "ADDED" => watch_event::Type::Added,
         "MODIFIED" => watch_event::Type::Modified,
@@ -350,7 +356,7 @@ fn event(item: &WatchItem) -> WatchEvent {
         "BOOKMARK" => watch_event::Type::Bookmark,
         _ => watch_event::Type::Error,
     };
-    WatchEvent { r#type: kind.into(), object: item.traced_object() }
+    WatchEvent { r#type: kind.into(), object }
 }
 
 // Its name in earlier releases.

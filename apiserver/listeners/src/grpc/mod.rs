@@ -6,6 +6,7 @@ pub mod calls;
 mod endpoints;
 pub(super) mod received;
 mod relay;
+mod view;
 
 use std::{net::SocketAddr, sync::Arc, task::Poll, time::Duration};
 

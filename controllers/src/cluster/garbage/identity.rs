@@ -92,6 +92,9 @@ impl Source for Pod {
 }
 
 impl Cached for Record {
+    /// In this view, the resourceVersion and the finalizers are current only while an object has owners or is being deleted.
+    const WATCH_VIEW: &'static str = "ownership";
+
     fn key(&self) -> ObjectKey {
         self.key.clone()
     }

@@ -146,6 +146,7 @@ impl<K: Cached> Informer<K> {
             target: api.target("", ""),
             label_selector: options.label_selector,
             field_selector: options.field_selector,
+            view: K::WATCH_VIEW,
             read: reflector::read(options.transform),
             cache: cache.clone(),
             synced: Arc::new(sender),

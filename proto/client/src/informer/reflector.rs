@@ -93,6 +93,7 @@ pub(super) struct Reflector {
     pub target: wire::Target,
     pub label_selector: String,
     pub field_selector: String,
+    pub view: &'static str,
     pub read: Decoder,
     pub cache: Arc<Cache>,
     pub progress: Arc<Progress>,
@@ -163,7 +164,7 @@ impl Reflector {
             timeout,
         };
         let opened = tokio::select! {
-            opened = self.client.watch(self.target.clone(), &options) => opened,
+            opened = self.client.watch(self.target.clone(), &options, Some(self.view)) => opened,
             () = self.shutdown.begun() => return Ending::Stopped,
         };
         let mut stream = match opened {
