@@ -110,7 +110,8 @@ fn await_dependents(graph: &Graph, object: &Observed) -> Decision {
     if blocking.is_empty() {
         return Decision::Finish;
     }
-    let to_examine = blocking.into_iter().filter(|dependent| !dependent.awaits_deletion_of_dependents());
+    // This runs each time a dependent goes, and those that are being deleted need nothing more.
+    let to_examine = blocking.into_iter().filter(|dependent| !dependent.leaving);
     Decision::AwaitDependents(to_examine.map(|dependent| dependent.uid.to_string()).collect())
 }
 

@@ -115,6 +115,8 @@ fn foreground_waits_for_what_blocks() {
     assert_eq!(decision(&[free]), Decision::Finish);
     let busy = leaving(object("busy", &["owner"]), FOREGROUND);
     assert_eq!(decision(&[busy]), Decision::AwaitDependents(vec![]));
+    let terminating = leaving(object("terminating", &["owner"]), "example.com/other");
+    assert_eq!(decision(&[terminating]), Decision::AwaitDependents(vec![]));
 }
 
 #[test]
