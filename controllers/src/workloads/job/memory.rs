@@ -3,11 +3,12 @@
 use std::cmp::Reverse;
 use std::collections::HashSet;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use jiff::Timestamp;
-use k8s_openapi::api::batch::v1::{Job, JobSpec};
+use k8s_openapi::api::batch::v1::{Job, JobSpec, JobStatus};
 use keelson_process::Backoff;
+use tokio::time::Instant;
 
 use super::pod;
 use crate::objects::{Pod, meta, pods};
@@ -21,6 +22,10 @@ const MAX_FAILURES: usize = 7;
 /// takes many changes at once.
 const PAUSE_PER_THOUSAND_PODS: Duration = Duration::from_millis(5);
 
+/// A running Job's pods are counted at most this often, because each count takes up to two writes of its status. Upstream delays
+/// its whole sync for as long; here new pods and the Job's end do not wait.
+const COUNT_PERIOD: Duration = Duration::from_secs(1);
+
 #[derive(Default)]
 pub struct Memory {
     uid: String,
@@ -31,6 +36,8 @@ pub struct Memory {
     /// The newest failures since the last success, with their pods' uids. They delay also when the pods are gone.
     failures: Vec<(Timestamp, String)>,
     pauses_until: Option<Instant>,
+    /// When the last count that changed the status ended.
+    pub counted_at: Option<Instant>,
 }
 
 fn version(job: &Job) -> u64 {
@@ -51,6 +58,16 @@ impl Memory {
     /// Whether the Job lacks counts that were stored. Their pods are let go, and would be run a second time.
     pub fn is_ahead_of(&self, job: &Job) -> bool {
         version(job) < self.stored
+    }
+
+    /// Returns how long the next count of a running Job can wait, or `None` if `status` must be stored now.
+    pub fn count_delay(&self, job: &Job, status: &JobStatus, now: Instant) -> Option<Duration> {
+        let stored = job.status.as_ref()?;
+        let is_urgent = job.metadata.deletion_timestamp.is_some()
+            || stored.conditions != status.conditions
+            || stored.start_time != status.start_time;
+        let rest = (self.counted_at? + COUNT_PERIOD).saturating_duration_since(now);
+        (!is_urgent && !rest.is_zero()).then_some(rest)
     }
 
     pub fn rest_of_pause(&self) -> Option<Duration> {
@@ -89,4 +106,30 @@ impl Memory {
 pub fn rest_of_backoff(failures: u32, last: Timestamp, now: Timestamp) -> Option<Duration> {
     let waited = Duration::try_from(now.duration_since(last)).unwrap_or(Duration::ZERO);
     Some(BACKOFF.after(failures).saturating_sub(waited)).filter(|rest| !rest.is_zero())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::objects::fixtures::object;
+
+    #[test]
+    fn only_counters_wait_for_the_next_count() {
+        let (now, half) = (Instant::now(), COUNT_PERIOD / 2);
+        let mut job: Job = object(json!({"metadata": {}, "status": {"active": 2}}));
+        let counters: JobStatus = object(json!({"active": 1, "ready": 1}));
+        assert_eq!(Memory::default().count_delay(&job, &counters, now), None);
+
+        let memory = Memory { counted_at: Some(now), ..Memory::default() };
+        assert_eq!(memory.count_delay(&job, &counters, now + half), Some(half));
+        assert_eq!(memory.count_delay(&job, &counters, now + COUNT_PERIOD), None);
+        let suspended = json!({"conditions": [{"type": "Suspended", "status": "True"}]});
+        for status in [suspended, json!({"startTime": "2026-01-01T00:00:00Z"})] {
+            assert_eq!(memory.count_delay(&job, &object(status), now), None);
+        }
+        job.metadata.deletion_timestamp = Some(meta::time(Timestamp::UNIX_EPOCH));
+        assert_eq!(memory.count_delay(&job, &counters, now), None);
+    }
 }

@@ -14,6 +14,7 @@ use keelson_client::{Client, ObjectKey, Patch, reference, trace};
 use keelson_process::traced;
 use parking_lot::Mutex;
 use serde_json::json;
+use tokio::time::Instant;
 use tracing::Instrument;
 
 use super::facts::{self, Facts, View};
@@ -213,6 +214,9 @@ impl Jobs {
         let concluded = end.filter(|end| count::conclude(&mut status, end, view.now));
         let job = self.store(job, &status).await?;
         memory.note_stored(&job);
+        if is_complete && failure.is_none() && memory.is_ahead_of(view.job) {
+            memory.counted_at = Some(Instant::now());
+        }
         if let Some(end) = concluded {
             self.tell_of_end(&reference(job.as_ref()), view.spec, &status, end);
         }
@@ -229,7 +233,7 @@ impl Reconciler for Jobs {
             return Ok(None);
         };
         let mut memory = Memory::of(&job, kept);
-        let (began, mut action) = (tokio::time::Instant::now(), metrics::RECONCILING);
+        let (began, mut action) = (Instant::now(), metrics::RECONCILING);
         let outcome = match memory.rest_of_pause() {
             Some(rest) => Ok(Some(rest)),
             // The Job is queued when the cache gets its status.
@@ -289,10 +293,16 @@ impl Jobs {
         status.active = Some(saturating_i32(after.active)).filter(|count| *count != 0);
         status.ready = Some(saturating_i32(after.ready));
         status.terminating = Some(saturating_i32(after.terminating));
-        self.count(memory, &view, &facts, end.as_ref(), job.clone(), status).await?;
+        // A pod keeps its finalizer until it is counted, so a delay loses nothing. After a failure, the next round may be far off.
+        let may_wait = end.is_none() && after.failure.is_none();
+        let count_delay = memory.count_delay(&job, &status, Instant::now()).filter(|_| may_wait);
+        if count_delay.is_none() {
+            self.count(memory, &view, &facts, end.as_ref(), job.clone(), status).await?;
+        }
+        let next_round = [plan::until_deadline(&view), after.wait, count_delay].into_iter().flatten().min();
         match after.failure {
             Some(failure) => Err(failure.into()),
-            None => Ok(requeue_after(ready_to_plan, plan::until_deadline(&view).into_iter().chain(after.wait).min())),
+            None => Ok(requeue_after(ready_to_plan, next_round)),
         }
     }
 }
