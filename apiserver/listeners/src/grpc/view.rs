@@ -80,7 +80,7 @@ mod tests {
 
     #[test]
     fn the_garbage_collector_gets_every_update_that_it_may_act_on() {
-        let is_sent = |group: &str, before: &Value, after: &Value| {
+        let is_sent = |group: &'static str, before: &Value, after: &Value| {
             let kind = Kind::new(group, "v1", "Thing", "things");
             let entry = |metadata: &Value| {
                 let stored = json!({"metadata": metadata}).to_string();
