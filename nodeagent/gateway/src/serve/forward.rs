@@ -104,7 +104,7 @@ pub async fn call(
     let outcome = tokio::select! {
         biased;
         outcome = attempts(request, backend, wanted, timeouts, record) => outcome,
-        failure = overdue(progress.as_ref(), timeouts, Instant::now(), deadline) => Err(failure),
+        failure = overdue(progress.as_ref(), timeouts, deadline) => Err(failure),
     };
     outcome.map_err(|failure| match progress.map(|it| it.lock().0) {
         Some(Stage::TooLarge) => TOO_LARGE,
@@ -212,16 +212,13 @@ fn without_body(request: &Request<Upload>) -> Request<Upload> {
 }
 
 /// Resolves when the response's headers should have come. An upload that moves has no limit.
-async fn overdue(
-    progress: Option<&Progress>,
-    timeouts: &Timeouts,
-    started: Instant,
-    deadline: Option<Instant>,
-) -> Failure {
+async fn overdue(progress: Option<&Progress>, timeouts: &Timeouts, deadline: Option<Instant>) -> Failure {
+    let started = Instant::now();
+    let mut now = started;
     loop {
         let (stage, moved) = progress.map_or((Stage::Sent, started), |progress| *progress.lock());
         let silence = moved + if stage == Stage::Sent { timeouts.response } else { timeouts.send };
-        let (due, now) = (deadline.map_or(silence, |deadline| deadline.min(silence)), Instant::now());
+        let due = deadline.map_or(silence, |deadline| deadline.min(silence));
         if now >= due {
             return match stage {
                 Stage::WaitingForClient => LATE_BODY,
@@ -230,6 +227,7 @@ async fn overdue(
         }
         // The upload may end meanwhile, and the timeout for the response may be the shorter one.
         sleep_until(due.min(now + timeouts.response)).await;
+        now = Instant::now();
     }
 }
 

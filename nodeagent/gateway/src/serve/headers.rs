@@ -149,8 +149,11 @@ pub fn remove_hop_by_hop(headers: &mut HeaderMap) {
 }
 
 pub fn remove_where(headers: &mut HeaderMap, is_unwanted: impl Fn(&str) -> bool) {
-    let found = Vec::from_iter(headers.keys().filter(|name| is_unwanted(name.as_str())).cloned());
-    found.into_iter().for_each(|name| drop(headers.remove(name)));
+    let mut found = headers.keys().filter(|name| is_unwanted(name.as_str())).cloned();
+    // Most messages have at most one, `Connection`, which then takes no allocation.
+    let Some(first) = found.next() else { return };
+    let others = Vec::from_iter(found);
+    [first].into_iter().chain(others).for_each(|name| drop(headers.remove(name)));
 }
 
 /// Removes the headers that a backend could read as one of these.
