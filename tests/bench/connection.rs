@@ -38,8 +38,13 @@ impl Server {
     }
 
     pub fn with_identity(files: &TlsFiles, port: u16) -> Result<Self> {
+        Self::at(files, format!("127.0.0.1:{port}"))
+    }
+
+    /// Any server whose certificate is for `localhost`.
+    pub fn at(files: &TlsFiles, address: String) -> Result<Self> {
         let tls = TlsConnector::from(Arc::new(files.client_config()?));
-        Ok(Self { address: format!("127.0.0.1:{port}"), tls, ca: files.ca.clone(), authorization: String::new() })
+        Ok(Self { address, tls, ca: files.ca.clone(), authorization: String::new() })
     }
 
     /// The same server, with a bearer token instead of a certificate.
@@ -63,11 +68,15 @@ impl Server {
         }
     }
 
-    /// A connection as it is, before any request.
-    pub async fn stream(&self) -> Result<TlsStream<TcpStream>> {
+    pub async fn tcp_stream(&self) -> Result<TcpStream> {
         let stream = TcpStream::connect(&self.address).await?;
         stream.set_nodelay(true)?;
-        Ok(self.tls.connect(ServerName::try_from("localhost")?, stream).await?)
+        Ok(stream)
+    }
+
+    /// A connection as it is, before any request.
+    pub async fn stream(&self) -> Result<TlsStream<TcpStream>> {
+        Ok(self.tls.connect(ServerName::try_from("localhost")?, self.tcp_stream().await?).await?)
     }
 
     /// The same without a runtime; the handshake is still to come.

@@ -37,11 +37,23 @@ pub async fn closed_loop(
     seconds: u64,
     request: impl Fn(usize, u64) -> (Method, String, Bytes) + Clone + Send + 'static,
 ) -> Result<Load> {
+    let mut connections = Vec::new();
+    for _ in 0..clients {
+        connections.push(PlainConnection::open(server).await?);
+    }
+    closed_loop_on(connections, seconds, request).await
+}
+
+/// The same on connections that are open already.
+pub async fn closed_loop_on(
+    connections: Vec<PlainConnection>,
+    seconds: u64,
+    request: impl Fn(usize, u64) -> (Method, String, Bytes) + Clone + Send + 'static,
+) -> Result<Load> {
     let start = Instant::now() + WARM_UP;
     let end = start + Duration::from_secs(seconds);
     let mut tasks = Vec::new();
-    for client in 0..clients {
-        let mut connection = PlainConnection::open(server).await?;
+    for (client, mut connection) in connections.into_iter().enumerate() {
         let request = request.clone();
         tasks.push(tokio::spawn(async move {
             let mut times = Vec::new();

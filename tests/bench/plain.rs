@@ -1,11 +1,9 @@
-//! HTTP/1.1 as plain as `wrk` speaks it, over TLS. The client shares the CPUs with the server, so its own work is
+//! HTTP/1.1 as plain as `wrk` speaks it, usually over TLS. The client shares the CPUs with the server, so its own work is
 //! part of every number; an HTTP library's was a fifth of a lone create's time.
 
 use http::Method;
 use keelson_tests::harness::Result;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
-use tokio_rustls::client::TlsStream;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use crate::connection::Server;
 
@@ -14,8 +12,12 @@ const MAX_HEAD: usize = 16 << 10;
 pub const JSON: &str = "application/json";
 pub const END_OF_HEAD: &[u8] = b"\r\n\r\n";
 
+pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
+
 pub struct PlainConnection {
-    stream: TlsStream<TcpStream>,
+    stream: Box<dyn Stream>,
     request: Vec<u8>,
     /// What has come since the last request.
     response: Vec<u8>,
@@ -25,13 +27,17 @@ pub struct PlainConnection {
 
 impl PlainConnection {
     pub async fn open(server: &Server) -> Result<Self> {
-        Ok(Self {
-            stream: server.stream().await?,
+        Ok(Self { authorization: server.authorization.clone(), ..Self::over(server.stream().await?) })
+    }
+
+    pub fn over(stream: impl Stream + 'static) -> Self {
+        Self {
+            stream: Box::new(stream),
             request: Vec::new(),
             response: Vec::with_capacity(MAX_HEAD),
             content_type: JSON,
-            authorization: server.authorization.clone(),
-        })
+            authorization: String::new(),
+        }
     }
 
     /// Sends a request and reads the whole response; a response that is no success is an error.

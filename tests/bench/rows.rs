@@ -3,7 +3,7 @@
 mod access;
 pub mod api;
 mod custom;
-mod gateway;
+pub mod gateway;
 pub mod history;
 mod network;
 mod pods;

@@ -1,27 +1,37 @@
-//! The gateway beside nginx and Traefik, and with many routes. Takes `wrk`, `nginx` and `traefik` from the PATH.
+//! The gateway beside nginx and Traefik, and with many routes. Takes `nginx` and `traefik` from the PATH.
 //!
 //! Each proxy has the last CPU to itself and writes no access log. The load and the backend, an nginx, share the first.
+//! The load is not wrk's, which counts its own TLS handshakes into the latency of each connection's first request.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use http::Method;
+use keelson_process::identity::TlsFiles;
 use keelson_tests::harness::{Background, Cluster, Network, Result, Shape, eventually, run};
 use keelson_tests::scenarios::test_flags;
+use nix::sched::{CpuSet, sched_setaffinity};
+use nix::unistd::Pid;
 use serde_json::{Value, json};
 
+use crate::authority::Authority;
 use crate::connection::{Connection, Server};
 use crate::inside::inside;
+use crate::load::closed_loop_on;
 use crate::memory::resident;
+use crate::plain::PlainConnection;
 use crate::table::Table;
 
 const NAMESPACE: &str = "bench-gateway";
-const HOST: &str = "bench.test";
+pub const INGRESSES: &str = "/apis/networking.k8s.io/v1/namespaces/bench-gateway/ingresses";
+/// The benchmarks' clients ask for this host.
+pub const HOST: &str = "localhost";
 /// Each request for it is first put to the backend, as to a server for sign-on.
 const SIGNED_ON: &str = "/signed-on";
-const BACKEND_PORT: u16 = 8080;
+pub const BACKEND_PORT: u16 = 8080;
 const CONNECTIONS: usize = 64;
 const CHANGES: usize = 20;
 const TURNS: usize = 5;
@@ -42,36 +52,24 @@ pub async fn measure(cluster: &Cluster, server: &Server, routes: usize, seconds:
     run("taskset", &["--all-tasks", "--cpu-list", "--pid", &last_cpu, &pid.to_string()], None)?;
 
     let node = Node { network: cluster.network(1)?, directory: directory.path() };
-    let listed = "get node node-1 --output=jsonpath={.status.addresses[?(@.type==\"InternalIP\")].address}";
-    let address = cluster.kubectl()?.run(listed)?.trim().to_owned();
+    let address = node_address(server).await?;
     let backend = format!("{address}:{BACKEND_PORT}");
-    let made = rcgen::generate_simple_self_signed([HOST.to_owned()])?;
-    let (chain, key) = (made.cert.pem(), made.signing_key.serialize_pem());
-    let files = (node.file("tls.crt", &chain)?, node.file("tls.key", &key)?);
+    let tls = Authority::create(node.directory)?.issue(HOST, "")?;
+    let files = (tls.certificate.display().to_string(), tls.key.display().to_string());
     // nginx closes the connection of a sign-on whose response has a body.
     let locations = "location / { return 200 'hello\\n'; } location /check { return 204; }";
     let _backend = node.nginx("backend", "0", &format!("server {{ listen {backend}; {locations} }}"))?;
 
-    drop(super::api::namespace(server, NAMESPACE).await?);
-    let mut connection = server.connect().await?;
-    let metadata = json!({ "name": "web", "labels": { "kubernetes.io/service-name": "web" } });
-    let slice = json!({ "metadata": metadata, "addressType": "IPv4", "endpoints": [{ "addresses": [address] }],
-        "ports": [{ "name": "", "port": BACKEND_PORT }] });
+    let mut connection = create_backend(server, &address, &tls).await?;
     let mut secured = ingress(HOST);
-    secured["spec"]["tls"] = json!([{ "secretName": "web" }]);
+    secured["spec"]["tls"] = json!([{ "hosts": [HOST], "secretName": "web" }]);
     secured["metadata"]["annotations"] = json!({ "nginx.ingress.kubernetes.io/ssl-redirect": "false" });
     let mut guarded = secured.clone();
     guarded["metadata"]["name"] = "guarded".into();
     guarded["metadata"]["annotations"]["nginx.ingress.kubernetes.io/auth-url"] = "http://web/check".into();
     guarded["spec"]["rules"][0]["http"]["paths"][0]["path"] = SIGNED_ON.into();
-    for (api, resource, object) in [
-        ("api/v1", "secrets", json!({ "metadata": metadata, "stringData": { "tls.crt": chain, "tls.key": key } })),
-        ("api/v1", "services", json!({ "metadata": metadata, "spec": { "ports": [{ "port": 80 }] } })),
-        ("apis/discovery.k8s.io/v1", "endpointslices", slice),
-        ("apis/networking.k8s.io/v1", "ingresses", guarded),
-        ("apis/networking.k8s.io/v1", "ingresses", secured),
-    ] {
-        connection.call(Method::POST, &format!("/{api}/namespaces/{NAMESPACE}/{resource}"), object.to_string()).await?;
+    for ingress in [guarded, secured] {
+        connection.call(Method::POST, INGRESSES, ingress.to_string()).await?;
     }
     {
         let nginx = node.nginx("proxy", &last_cpu, &nginx_proxy(&backend, &files))?;
@@ -84,9 +82,33 @@ pub async fn measure(cluster: &Cluster, server: &Server, routes: usize, seconds:
             Proxy { name: "nginx", pid: nginx.pid().try_into()?, ports: [8081, 8441] },
             Proxy { name: "Traefik", pid: traefik.pid().try_into()?, ports: [8082, 8442] },
         ];
-        node.compare(&proxies, seconds, table)?;
+        node.compare(&proxies, &tls, seconds, table)?;
     }
     many_routes(cluster, server, &node, routes, table).await
+}
+
+pub async fn node_address(server: &Server) -> Result<String> {
+    let node = server.connect().await?.call(Method::GET, "/api/v1/nodes/node-1", "").await?;
+    let node: Value = serde_json::from_slice(&node)?;
+    let internal = node["status"]["addresses"].as_array().into_iter().flatten().find(|it| it["type"] == "InternalIP");
+    Ok(internal.and_then(|it| it["address"].as_str()).ok_or("the node has no InternalIP")?.to_owned())
+}
+
+/// Creates the namespace, and in it a Service with one endpoint and a TLS Secret, which are both named `web`.
+pub async fn create_backend(server: &Server, address: &str, tls: &TlsFiles) -> Result<Connection> {
+    let (chain, key) = (std::fs::read_to_string(&tls.certificate)?, std::fs::read_to_string(&tls.key)?);
+    let mut connection = super::api::namespace(server, NAMESPACE).await?;
+    let metadata = json!({ "name": "web", "labels": { "kubernetes.io/service-name": "web" } });
+    let slice = json!({ "metadata": metadata, "addressType": "IPv4", "endpoints": [{ "addresses": [address] }],
+        "ports": [{ "name": "", "port": BACKEND_PORT }] });
+    for (api, resource, object) in [
+        ("api/v1", "secrets", json!({ "metadata": metadata, "stringData": { "tls.crt": chain, "tls.key": key } })),
+        ("api/v1", "services", json!({ "metadata": metadata, "spec": { "ports": [{ "port": 80 }] } })),
+        ("apis/discovery.k8s.io/v1", "endpointslices", slice),
+    ] {
+        connection.call(Method::POST, &format!("/{api}/namespaces/{NAMESPACE}/{resource}"), object.to_string()).await?;
+    }
+    Ok(connection)
 }
 
 async fn many_routes(
@@ -96,10 +118,9 @@ async fn many_routes(
     routes: usize,
     table: &mut Table,
 ) -> Result<()> {
-    let (mut connection, path) =
-        (server.connect().await?, format!("/apis/networking.k8s.io/v1/namespaces/{NAMESPACE}/ingresses"));
+    let mut connection = server.connect().await?;
     let create = async |connection: &mut Connection, number| {
-        connection.call(Method::POST, &path, ingress(&format!("{number}.{HOST}")).to_string()).await
+        connection.call(Method::POST, INGRESSES, ingress(&format!("{number}.{HOST}")).to_string()).await
     };
     for number in 0..routes {
         create(&mut connection, number).await?;
@@ -128,7 +149,7 @@ async fn many_routes(
     connection.call(Method::DELETE, &format!("/api/v1/namespaces/{NAMESPACE}"), "").await.map(drop)
 }
 
-fn ingress(host: &str) -> Value {
+pub fn ingress(host: &str) -> Value {
     let backend = json!({ "service": { "name": "web", "port": { "number": 80 } } });
     let rule =
         json!({ "host": host, "http": { "paths": [{ "path": "/", "pathType": "Prefix", "backend": backend }] } });
@@ -183,15 +204,9 @@ impl Node<'_> {
         Ok(self.directory.join(name).display().to_string())
     }
 
-    fn words(&self, cpu: &str, command: &str) -> Vec<String> {
-        format!("--net={} taskset --cpu-list {cpu} {command}", self.network)
-            .split_whitespace()
-            .map(str::to_owned)
-            .collect()
-    }
-
     fn start(&self, cpu: &str, command: &str) -> Result<Background> {
-        Background::start("nsenter", &self.words(cpu, command))
+        let words = format!("--net={} taskset --cpu-list {cpu} {command}", self.network);
+        Background::start("nsenter", &Vec::from_iter(words.split_whitespace()))
     }
 
     fn nginx(&self, name: &str, cpu: &str, http: &str) -> Result<Background> {
@@ -223,14 +238,15 @@ impl Node<'_> {
     }
 
     /// The proxies take turns, because the machine's speed drifts.
-    fn compare(&self, proxies: &[Proxy; 3], seconds: u64, table: &mut Table) -> Result<()> {
+    fn compare(&self, proxies: &[Proxy; 3], tls: &TlsFiles, seconds: u64, table: &mut Table) -> Result<()> {
         proxies.iter().try_for_each(|proxy| self.until_served(proxy.ports[0], HOST))?;
         for (scheme, path) in [("http", "/"), ("https", "/"), ("http", SIGNED_ON)] {
             let mut turns = proxies.each_ref().map(|_| Vec::new());
             for _ in 0..TURNS {
                 for (proxy, own) in proxies.iter().zip(&mut turns) {
-                    let url = format!("{scheme}://127.0.0.1:{}{path}", proxy.ports[usize::from(scheme == "https")]);
-                    own.push(self.load(proxy.pid, &url, seconds)?);
+                    let is_tls = scheme == "https";
+                    let server = Server::with_identity(tls, proxy.ports[usize::from(is_tls)])?;
+                    own.push(self.on_first_cpu(load(proxy.pid, &server, is_tls, path, seconds))?);
                 }
             }
             for (proxy, mut own) in proxies.iter().zip(turns) {
@@ -242,20 +258,30 @@ impl Node<'_> {
         Ok(())
     }
 
-    /// The requests a second, and all figures in words.
-    fn load(&self, pid: i32, url: &str, seconds: u64) -> Result<(f64, String)> {
-        let mut words = self.words("0", &format!("wrk --latency -t1 -c{CONNECTIONS} -d{seconds} {url}"));
-        words.extend(["-H".to_owned(), format!("Host: {HOST}")]);
-        let (before, report) = (cpu_seconds(pid)?, run("nsenter", &words, None)?.stdout);
-        let word = |marker: &str, index: usize| {
-            report.lines().find(|line| line.contains(marker))?.split_whitespace().nth(index)
-        };
-        let figures = word("Requests/sec:", 1).zip(word("99%", 1)).zip(word("requests in", 0));
-        let ((rate, p99), count) = figures.filter(|_| !report.contains("Non-2xx")).ok_or_else(|| report.clone())?;
-        let microseconds = (cpu_seconds(pid)? - before) * 1e6 / count.parse::<f64>()?;
-        let (rate, megabytes) = (rate.parse::<f64>()?, resident(pid)? as f64 / 1024.0);
-        Ok((rate, format!("{rate:.0} requests/s, p99 {p99}, {microseconds:.1} µs of CPU each, {megabytes:.1} MB")))
+    fn on_first_cpu<T: Send>(&self, work: impl Future<Output = Result<T>> + Send) -> Result<T> {
+        inside(self.network.as_ref(), || {
+            let (mut first, this_thread) = (CpuSet::new(), Pid::from_raw(0));
+            first.set(0)?;
+            sched_setaffinity(this_thread, &first)?;
+            tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(work)
+        })
     }
+}
+
+/// Returns the requests a second, and all figures in words. No request is sent before all connections are open.
+async fn load(pid: i32, proxy: &Server, is_tls: bool, path: &'static str, seconds: u64) -> Result<(f64, String)> {
+    let mut connections = Vec::new();
+    for _ in 0..CONNECTIONS {
+        connections.push(match is_tls {
+            true => PlainConnection::open(proxy).await?,
+            false => PlainConnection::over(proxy.tcp_stream().await?),
+        });
+    }
+    let before = cpu_seconds(pid)?;
+    let load = closed_loop_on(connections, seconds, move |_, _| (Method::GET, path.to_owned(), Bytes::new())).await?;
+    let microseconds = (cpu_seconds(pid)? - before) * 1e6 / load.requests as f64;
+    let megabytes = resident(pid)? as f64 / 1024.0;
+    Ok((load.per_second, format!("{}, {microseconds:.1} µs of CPU each, {megabytes:.1} MB", load.text())))
 }
 
 /// In user space and in the kernel, which counts in hundredths.
