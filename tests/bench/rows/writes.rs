@@ -33,10 +33,8 @@ pub async fn measure(server: &Server, table: &mut Table) -> Result<()> {
         ("server-side apply of a Deployment", APPLY, apply),
     ];
     for (what, content_type, request) in rows {
-        table.add(
-            format!("{what}, {CLIENTS} clients"),
-            send(server, content_type, request, 0..REQUESTS, CLIENTS).await?.text(),
-        );
+        let mut connections = connect(server, content_type, CLIENTS).await?;
+        table.add(format!("{what}, {CLIENTS} clients"), send(&mut connections, request, 0..REQUESTS).await?.text());
     }
     Ok(())
 }
@@ -80,19 +78,21 @@ pub fn apply(number: usize) -> (Method, String, Value) {
     (Method::PATCH, format!("/apis/apps/v1/namespaces/bench-writes/deployments/{name}?fieldManager=bench"), deployment)
 }
 
-/// The requests with these numbers, shared among so many clients.
-pub async fn send(
-    server: &Server,
-    content_type: &'static str,
-    request: Request,
-    numbers: Range<usize>,
-    clients: usize,
-) -> Result<Load> {
-    // The client shares the CPUs with the server, so it makes its connections and bodies beforehand.
-    let mut prepared = Vec::new();
-    for client in 0..clients {
+pub async fn connect(server: &Server, content_type: &'static str, clients: usize) -> Result<Vec<PlainConnection>> {
+    let mut connections = Vec::new();
+    for _ in 0..clients {
         let mut connection = PlainConnection::open(server).await?;
         connection.content_type = content_type;
+        connections.push(connection);
+    }
+    Ok(connections)
+}
+
+/// Sends the requests with these numbers, shared among the connections, which stay open.
+pub async fn send(connections: &mut Vec<PlainConnection>, request: Request, numbers: Range<usize>) -> Result<Load> {
+    // The client shares the CPUs with the server, so it makes its bodies beforehand.
+    let (mut prepared, clients) = (Vec::new(), connections.len());
+    for (client, connection) in connections.drain(..).enumerate() {
         let requests =
             numbers.clone().skip(client).step_by(clients).map(request).map(|(method, path, body)| {
                 (method, path, if body.is_null() { String::new() } else { body.to_string() })
@@ -108,10 +108,15 @@ pub async fn send(
                 connection.call(&method, &path, body.as_bytes()).await?;
                 times.push(begin.elapsed());
             }
-            Ok::<_, Failure>(times)
+            Ok::<_, Failure>((connection, times))
         });
     }
-    let mut times = clients.join_all().await.into_iter().collect::<Result<Vec<_>>>()?.concat();
+    let mut times = Vec::new();
+    for outcome in clients.join_all().await {
+        let (connection, own_times) = outcome?;
+        connections.push(connection);
+        times.extend(own_times);
+    }
     let per_second = numbers.len() as f64 / start.elapsed().as_secs_f64();
     Ok(Load {
         requests: numbers.len() as u64,
