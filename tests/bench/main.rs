@@ -31,14 +31,14 @@ static ALLOCATOR: allocator::Fast = allocator::Fast;
 
 #[derive(Parser)]
 struct Options {
-    /// Seconds that each closed loop runs
+    /// Seconds that each closed loop runs; `workloads` watches a node at rest ten times as long
     #[arg(long, default_value_t = 6)]
     secs: u64,
     /// Only rows whose group (api, watch, list, writes, schedule, pods, start, memory) is named; may be given again. `network` runs only if named,
     /// and takes Debian's dnsperf, knot and unbound
     /// (also only if named: `upgrade`, `join`, and `killed` and `frozen`, which take etcd)
     /// (`upstream`: the groups watch, api, list and writes on upstream's control plane and `etcd` from the PATH)
-    /// (`gateway`: beside nginx and Traefik, and with as many Ingresses as --nodes says; takes wrk, nginx and traefik)
+    /// (`gateway`: beside nginx and Traefik, and with as many Ingresses as --nodes says; takes nginx and traefik)
     /// (and of custom kinds: `definitions`, `objects`, `rules`)
     /// (`sharing`, only by itself: audit, encryption at rest, and priority and fairness, on an API server without a cluster)
     /// (`history`, likewise: what it costs a write and the disk, and its queries)
@@ -48,7 +48,8 @@ struct Options {
     /// Nodes that the groups `placing`, `full`, `heartbeats` and `explain` play; each of these runs only if named, and alone
     #[arg(long, default_value_t = 5000)]
     nodes: usize,
-    /// Replicas of the large Deployment of `workloads`; its Job has ten times as many pods
+    /// Replicas of the large Deployments of `workloads`; its large Job has ten times as many pods, and its small ones run beside a
+    /// tenth as many and twice as many
     #[arg(long, default_value_t = 100)]
     pods: usize,
     /// How `workloads` runs each cluster in a sandbox of its own
@@ -68,13 +69,13 @@ fn main() -> Result<()> {
         return runtime.block_on(budget::run(budget, &options.counting, &options.only));
     }
     if let Some(side) = options.side {
-        return runtime.block_on(rows::workloads::measure_side(side, options.pods));
+        return runtime.block_on(rows::workloads::measure_side(side, options.pods, options.secs));
     }
     if options.only == ["sharing"] || options.only == ["history"] || options.only == ["workloads"] {
         let mut table = table::Table::default();
         match options.only[0].as_str() {
             "history" => runtime.block_on(rows::history::measure(options.secs, &mut table))?,
-            "workloads" => rows::workloads::measure(options.pods, &mut table)?,
+            "workloads" => rows::workloads::measure(options.pods, options.secs, &mut table)?,
             _ => runtime.block_on(rows::sharing::measure(options.secs, &mut table))?,
         }
         println!("\n{}", table.render());

@@ -4,6 +4,7 @@
 //! its shim, and a shim for process 1.
 
 use std::fmt;
+use std::path::PathBuf;
 
 use keelson_tests::harness::Result;
 use serde::{Deserialize, Serialize};
@@ -11,7 +12,7 @@ use serde::{Deserialize, Serialize};
 /// The unit of times in /proc.
 const TICKS_A_SECOND: f64 = 100.0;
 /// With the names of their processes, which the kernel cuts at 15 letters.
-const PARTS: [(&str, &[&str]); 3] = [
+pub const PARTS: [(&str, &[&str]); 3] = [
     (
         "control plane",
         &[
@@ -31,6 +32,13 @@ const PARTS: [(&str, &[&str]); 3] = [
 ];
 const REST: &str = "runc, shims and containers";
 
+/// Returns the directories in /proc of all processes but this one.
+pub fn other_processes() -> Result<impl Iterator<Item = PathBuf>> {
+    let is_other = |name: &str| name.parse().is_ok_and(|pid: u32| pid != std::process::id());
+    let entries = std::fs::read_dir("/proc")?.flatten();
+    Ok(entries.filter(move |entry| is_other(&entry.file_name().to_string_lossy())).map(|entry| entry.path()))
+}
+
 /// Seconds of each of [`PARTS`], and of the rest.
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
 pub struct Times([f64; PARTS.len() + 1]);
@@ -38,9 +46,8 @@ pub struct Times([f64; PARTS.len() + 1]);
 impl Times {
     pub fn now() -> Result<Times> {
         let mut times = Times::default();
-        for entry in std::fs::read_dir("/proc")?.flatten() {
-            let is_other = entry.file_name().to_string_lossy().parse().is_ok_and(|pid: u32| pid != std::process::id());
-            let stat = is_other.then(|| std::fs::read_to_string(entry.path().join("stat")).ok()).flatten();
+        for process in other_processes()? {
+            let stat = std::fs::read_to_string(process.join("stat")).ok();
             let Some((name, fields)) = stat.as_ref().and_then(|stat| stat.split_once('(')?.1.rsplit_once(") ")) else {
                 continue;
             };
@@ -55,14 +62,21 @@ impl Times {
     pub fn since(self, earlier: Times) -> Times {
         Times(std::array::from_fn(|part| self.0[part] - earlier.0[part]))
     }
+
+    pub fn scaled(self, factor: f64) -> Times {
+        Times(self.0.map(|time| time * factor))
+    }
+
+    pub fn by_part(self) -> impl Iterator<Item = (&'static str, f64)> {
+        PARTS.into_iter().map(|(name, _)| name).chain([REST]).zip(self.0)
+    }
 }
 
 impl fmt::Display for Times {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let total: f64 = self.0.iter().sum();
-        let names = PARTS.iter().map(|(name, _)| *name).chain([REST]);
         let shares: Vec<_> =
-            names.zip(self.0).map(|(name, time)| format!("{name} {:.0} %", time / total * 100.0)).collect();
+            self.by_part().map(|(name, time)| format!("{name} {:.0} %", time / total * 100.0)).collect();
         write!(formatter, "{total:.1} s: {}", shares.join(", "))
     }
 }

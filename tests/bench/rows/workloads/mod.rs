@@ -1,9 +1,11 @@
-//! What people wait for, on a node of ours and on one of upstream's, with the same containerd and runc.
+//! What people wait for and what pods cost, on a node of ours and on one of upstream's, with the same containerd and runc.
 //!
 //! The clusters run one after the other, each as the only one of a `tests/sandbox`. So each has the machine to itself, and all that
 //! it does to the network and to cgroups ends with it.
 
 mod cpu;
+mod figures;
+mod memory;
 mod steps;
 mod upstream;
 
@@ -15,7 +17,8 @@ use keelson_tests::harness::{Cluster, MINDS_NO_FULL_DISK, Network, Result, Shape
 
 use crate::connection::Server;
 use crate::table::Table;
-use steps::{Figure, IMAGE};
+use figures::Figure;
+use steps::IMAGE;
 
 /// A rollout has a quarter more pods than replicas, and those that are still ending.
 const MAX_PODS: usize = 250;
@@ -26,32 +29,36 @@ pub enum Side {
     Upstream,
 }
 
-pub fn measure(pods: usize, table: &mut Table) -> Result<()> {
-    let upstream = in_a_sandbox("upstream", pods)?;
-    for (ours, theirs) in in_a_sandbox("keelson", pods)?.iter().zip(upstream) {
-        let ratio = theirs.seconds / ours.seconds;
-        table.add(&ours.what, format!("{:.2} s, upstream {:.2} s, ratio {ratio:.1}", ours.seconds, theirs.seconds));
-        table.add(format!("{}: CPU time", ours.what), ours.cpu.to_string());
-        table.add(format!("{}: upstream's CPU time", ours.what), theirs.cpu.to_string());
+pub fn measure(pods: usize, seconds: u64, table: &mut Table) -> Result<()> {
+    let upstream = in_a_sandbox("upstream", pods, seconds)?;
+    for ((what, ours), (_, theirs)) in in_a_sandbox("keelson", pods, seconds)?.iter().zip(&upstream) {
+        ours.add_rows(what, theirs, table);
     }
     Ok(())
 }
 
-fn in_a_sandbox(side: &str, pods: usize) -> Result<Vec<Figure>> {
+fn in_a_sandbox(side: &str, pods: usize, seconds: u64) -> Result<Vec<(String, Figure)>> {
     let mut command = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/sandbox"));
-    command.arg(std::env::current_exe()?).args(["--side", side, "--pods", &pods.to_string()]);
+    command.arg(std::env::current_exe()?).args([
+        "--side",
+        side,
+        "--pods",
+        &pods.to_string(),
+        "--secs",
+        &seconds.to_string(),
+    ]);
     let mut child = command.stdout(Stdio::piped()).spawn()?;
     let mut figures = Vec::new();
     for line in BufReader::new(child.stdout.take().ok_or("standard output was piped")?).lines() {
-        let figure: Figure = serde_json::from_str(&line?)?;
-        println!("{side}: {}: {:.2} s", figure.what, figure.seconds);
-        figures.push(figure);
+        let (what, figure): (String, Figure) = serde_json::from_str(&line?)?;
+        println!("{side}: {what}: {figure}");
+        figures.push((what, figure));
     }
     if child.wait()?.success() { Ok(figures) } else { Err(format!("the run on {side} has failed").into()) }
 }
 
 /// Prints each figure as a line of JSON.
-pub async fn measure_side(side: Side, pods: usize) -> Result<()> {
+pub async fn measure_side(side: Side, pods: usize, seconds: u64) -> Result<()> {
     let directory = std::env::temp_dir();
     if !directory.join(".sandbox").exists() {
         return Err("--side changes mounts and the network, so it runs only in tests/sandbox".into());
@@ -61,15 +68,17 @@ pub async fn measure_side(side: Side, pods: usize) -> Result<()> {
     let root = directory.join("cluster");
     std::fs::create_dir(&root)?;
     match side {
-        Side::Keelson => on_keelson(&root, &image, pods).await,
+        Side::Keelson => on_keelson(&root, &image, pods, seconds).await,
         Side::Upstream => {
             let node = upstream::Node::start(&root, &image).await?;
-            steps::run(&node.server, pods).await.map_err(|error| format!("{error}\n{}", node.log_tails()).into())
+            steps::run(&node.server, pods, seconds)
+                .await
+                .map_err(|error| format!("{error}\n{}", node.log_tails()).into())
         }
     }
 }
 
-async fn on_keelson(root: &Path, image: &Path, pods: usize) -> Result<()> {
+async fn on_keelson(root: &Path, image: &Path, pods: usize, seconds: u64) -> Result<()> {
     let mut cluster = Cluster::at(root)?;
     let mut flags = MINDS_NO_FULL_DISK.map(str::to_owned).to_vec();
     flags.push(format!("nodeagent=--max-pods={MAX_PODS}"));
@@ -78,5 +87,5 @@ async fn on_keelson(root: &Path, image: &Path, pods: usize) -> Result<()> {
     // It ends with the sandbox, which is quicker than to remove the Job's pods one by one.
     cluster.keep();
     let server = Server::new(&cluster.configuration(), super::api_port(&cluster)?)?;
-    steps::run(&server, pods).await.map_err(|error| format!("{error}\n{}", cluster.log_tails()).into())
+    steps::run(&server, pods, seconds).await.map_err(|error| format!("{error}\n{}", cluster.log_tails()).into())
 }

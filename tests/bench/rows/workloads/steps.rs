@@ -1,4 +1,4 @@
-//! The workloads, which are the same for both clusters. Their image is on the node, and their pods have no probes.
+//! The workloads, which are the same for both clusters. Their image is on the node.
 
 use std::collections::HashSet;
 use std::net::SocketAddr;
@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 
 use http::Method;
 use keelson_tests::harness::Result;
-use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -14,6 +13,8 @@ use tokio::time::{sleep, timeout};
 
 use super::super::api::namespace;
 use super::cpu::Times;
+use super::figures::{Cost, Figure, Wait};
+use super::memory;
 use crate::connection::{Connection, Server};
 use crate::crowd::Write;
 use crate::watch::Watch;
@@ -31,46 +32,69 @@ const REQUEST_TIMEOUT: Duration = Duration::from_millis(100);
 /// Between requests that find nobody new: the asking must not take the CPU from the cluster.
 const PAUSE: Duration = Duration::from_millis(1);
 const MAX_WAIT: Duration = Duration::from_secs(120);
+/// The default period of probes. A node at rest is watched for a multiple of it, so that each probe runs equally often.
+const PROBE_PERIOD_SECONDS: u64 = 10;
+/// A node goes on working for a while after the API shows that its pods have started or are gone.
+const AFTERMATH: Duration = Duration::from_secs(5);
+/// The node's range has 253 addresses, and the Job needs some.
+const MAX_RUNNING_BESIDE_JOB: usize = 200;
 
-#[derive(Serialize, Deserialize)]
-pub struct Figure {
-    pub what: String,
-    pub seconds: f64,
-    pub cpu: Times,
-}
-
-impl Figure {
-    async fn of(what: String, work: impl Future<Output = Result<()>>) -> Result<Figure> {
-        let (before, begin) = (Times::now()?, Instant::now());
-        work.await.map_err(|error| format!("{what}: {error}"))?;
-        Ok(Figure { what, seconds: begin.elapsed().as_secs_f64(), cpu: Times::now()?.since(before) })
-    }
-
-    fn print(&self) {
-        println!("{}", json!(self));
-    }
-}
-
-pub async fn run(server: &Server, pods: usize) -> Result<()> {
-    let mut steps = Steps { server, connection: namespace(server, NAMESPACE).await?, answered: HashSet::new() };
+/// A node at rest is watched for so many `periods` of its probes.
+pub async fn run(server: &Server, pods: usize, periods: u64) -> Result<()> {
+    let rest = Duration::from_secs(PROBE_PERIOD_SECONDS * periods.max(1));
+    let mut steps = Steps { server, connection: namespace(server, NAMESPACE).await?, answered: HashSet::new(), rest };
     // The first pod waits for the node, and for its bridge.
-    steps.deploy("warm", 1).await?;
+    steps.deploy("warm", 1, container()).await?;
     steps.remove("warm").await?;
     let mut small = Vec::new();
     for round in 0..ROUNDS {
         let name = format!("small-{round}");
-        small.push(Figure::of("a Deployment of 3, until all answer".to_owned(), steps.deploy(&name, 3)).await?);
+        small.push(Wait::of(steps.deploy(&name, 3, container())).await?);
         steps.remove(&name).await?;
     }
     small.sort_by(|one, other| one.seconds.total_cmp(&other.seconds));
-    small[ROUNDS / 2].print();
-    Figure::of(format!("a Deployment of {pods}, until all answer"), steps.deploy("large", pods)).await?.print();
-    Figure::of(format!("a rollout of {pods}, until all new pods answer"), steps.roll("large", pods)).await?.print();
+    Figure::Wait(small.swap_remove(ROUNDS / 2)).report("a Deployment of 3, until all answer");
+
+    // These come before the large workloads, whose garbage would count as memory.
+    steps.report_rest("no pods").await?;
+    steps.deploy("probed", pods, probed_container()).await?;
+    steps.report_rest(&format!("{pods} pods with probes")).await?;
+    steps.remove("probed").await?;
+    steps.settle().await?;
+
+    report_wait(format!("a Deployment of {pods}, until all answer"), steps.deploy("large", pods, container())).await?;
+    report_wait(format!("a rollout of {pods}, until all new pods answer"), steps.roll("large", pods)).await?;
     steps.remove("large").await?;
+
+    for (name, running) in [("few", pods.div_ceil(10)), ("many", (pods * 2).min(MAX_RUNNING_BESIDE_JOB))] {
+        steps.deploy(name, running, container()).await?;
+        let cost = steps.job_pod_cost(name, pods.div_ceil(2), running).await?;
+        Figure::Cost(cost).report(&format!("a pod of a Job beside {running} running: CPU time"));
+        steps.remove(name).await?;
+    }
+    steps.settle().await?;
+
+    // This comes last, since its pods are not removed.
     let (completions, parallelism) = (pods * 10, pods.div_ceil(2));
     let what = format!("a Job of {completions} pods, {parallelism} at a time");
-    Figure::of(what, steps.job(completions, parallelism)).await?.print();
+    report_wait(what, steps.job("short", completions, parallelism)).await
+}
+
+async fn report_wait(what: String, work: impl Future<Output = Result<()>>) -> Result<()> {
+    Figure::Wait(Wait::of(work).await.map_err(|error| format!("{what}: {error}"))?).report(&what);
     Ok(())
+}
+
+fn container() -> Value {
+    json!({ "name": "c", "image": IMAGE })
+}
+
+/// The timeouts are long, so that no probe fails while all pods start at once.
+fn probed_container() -> Value {
+    let mut container = container();
+    container["livenessProbe"] = json!({ "httpGet": { "port": 80 }, "timeoutSeconds": PROBE_PERIOD_SECONDS });
+    container["readinessProbe"] = json!({ "exec": { "command": ["true"] }, "timeoutSeconds": PROBE_PERIOD_SECONDS });
+    container
 }
 
 struct Steps<'a> {
@@ -78,14 +102,55 @@ struct Steps<'a> {
     connection: Connection,
     /// The names of all pods that have ever answered.
     answered: HashSet<String>,
+    /// How long a node at rest is watched.
+    rest: Duration,
 }
 
 impl Steps<'_> {
-    async fn deploy(&mut self, name: &str, replicas: usize) -> Result<()> {
+    async fn report_rest(&mut self, what: &str) -> Result<()> {
+        let percent = self.cpu_at_rest().await?.scaled(100.0);
+        Figure::Cost(Cost::new("% of a core", percent.by_part())).report(&format!("at rest with {what}: CPU"));
+        Figure::Cost(Cost::new("MB", memory::by_part()?)).report(&format!("at rest with {what}: memory (PSS)"));
+        Ok(())
+    }
+
+    /// Returns the CPU time of one second.
+    async fn cpu_at_rest(&mut self) -> Result<Times> {
+        self.settle().await?;
+        let rest = Wait::of(self.pause(self.rest)).await?;
+        Ok(rest.cpu.scaled(1.0 / rest.seconds))
+    }
+
+    /// Returns the CPU time of one pod from its creation to its deletion, without what the node takes at rest in that time.
+    async fn job_pod_cost(&mut self, name: &str, completions: usize, running: usize) -> Result<Cost> {
+        let at_rest = self.cpu_at_rest().await?;
+        let work = async {
+            self.job(name, completions, completions.div_ceil(10)).await?;
+            Write::Delete(format!("{JOBS}/{name}?propagationPolicy=Background")).send(&mut self.connection).await?;
+            self.until_pods_left(running).await?;
+            self.settle().await
+        };
+        let job = Wait::of(work).await?;
+        let added = job.cpu.since(at_rest.scaled(job.seconds));
+        Ok(Cost::new("ms", added.scaled(1000.0 / completions as f64).by_part()))
+    }
+
+    /// The kubelet removes the sandboxes of deleted pods once a minute, which the default of `rest` covers.
+    async fn settle(&mut self) -> Result<()> {
+        self.pause(self.rest + AFTERMATH).await
+    }
+
+    /// Connects again afterwards, since the server may close an idle connection.
+    async fn pause(&mut self, duration: Duration) -> Result<()> {
+        sleep(duration).await;
+        self.connection = self.server.connect().await?;
+        Ok(())
+    }
+
+    async fn deploy(&mut self, name: &str, replicas: usize, container: Value) -> Result<()> {
         let (metadata, labels) = (json!({ "name": name }), json!({ "app": name }));
         let service = json!({ "metadata": metadata, "spec": { "selector": labels, "ports": [{ "port": 80 }] } });
-        let template =
-            json!({ "metadata": { "labels": labels }, "spec": { "containers": [{ "name": "c", "image": IMAGE }] } });
+        let template = json!({ "metadata": { "labels": labels }, "spec": { "containers": [container] } });
         let spec = json!({ "replicas": replicas, "selector": { "matchLabels": labels }, "template": template });
         Write::Create(SERVICES.into(), service).send(&mut self.connection).await?;
         self.change(name, replicas, Write::Create(DEPLOYMENTS.into(), json!({ "metadata": metadata, "spec": spec })))
@@ -127,23 +192,28 @@ impl Steps<'_> {
         for collection in [DEPLOYMENTS, SERVICES] {
             Write::Delete(format!("{collection}/{name}")).send(&mut self.connection).await?;
         }
+        self.until_pods_left(0).await
+    }
+
+    async fn until_pods_left(&mut self, wanted: usize) -> Result<()> {
         let list = self.get(PODS).await?;
         let version = list["metadata"]["resourceVersion"].as_str().unwrap_or_default();
         let mut pods = Watch::from(self.server, PODS, version).await?;
         let mut left = list["items"].as_array().map_or(0, Vec::len);
-        while left > 0 {
-            let event = timeout(MAX_WAIT, pods.next()).await.map_err(|_| format!("{left} pods do not end"))??;
+        while left > wanted {
+            let event =
+                timeout(MAX_WAIT, pods.next()).await.map_err(|_| format!("{} pods do not end", left - wanted))??;
             left = left + usize::from(event["type"] == "ADDED") - usize::from(event["type"] == "DELETED");
         }
         Ok(())
     }
 
-    async fn job(&mut self, completions: usize, parallelism: usize) -> Result<()> {
+    async fn job(&mut self, name: &str, completions: usize, parallelism: usize) -> Result<()> {
         let pod =
             json!({ "restartPolicy": "Never", "containers": [{ "name": "c", "image": IMAGE, "command": ["true"] }] });
         let spec = json!({ "completions": completions, "parallelism": parallelism, "template": { "spec": pod } });
         let mut jobs = Watch::from_now(self.server, JOBS).await?;
-        Write::Create(JOBS.into(), json!({ "metadata": { "name": "short" }, "spec": spec }))
+        Write::Create(JOBS.into(), json!({ "metadata": { "name": name }, "spec": spec }))
             .send(&mut self.connection)
             .await?;
         jobs.until(1, |job| job["status"]["completionTime"].is_string()).await
