@@ -32,7 +32,9 @@ pub fn add(request: &Request) -> Result<CniResult, Error> {
 pub fn del(request: &Request) -> Result<(), Error> {
     let config = IpamConfig::data_dir_only(request)?;
     let store = Store::open(&config, &request.config.name)?;
-    store.release(&owner(request)).map(|_| ())
+    let added: Vec<_> =
+        request.config.prev_result.iter().flat_map(|result| &result.ips).map(|ip| ip.address.addr()).collect();
+    store.release(&owner(request), &added).map(|_| ())
 }
 
 pub fn check(request: &Request) -> Result<(), Error> {

@@ -68,8 +68,13 @@ impl Store {
             .collect())
     }
 
-    pub fn release(&self, owner: &Attachment) -> Result<usize, Error> {
-        self.release_where(|found| is_owner(found, owner))
+    /// Frees the owner's addresses. `added` is the result of its ADD, if known: while that is right, no other file has to be read.
+    pub fn release(&self, owner: &Attachment, added: &[IpAddr]) -> Result<usize, Error> {
+        let is_owned = |address: &IpAddr| matches!(self.owner_of(*address), Ok(Some(found)) if is_owner(&found, owner));
+        if added.is_empty() || !added.iter().all(is_owned) {
+            return self.release_where(|found| is_owner(found, owner));
+        }
+        added.iter().try_for_each(|address| self.free(*address)).map(|()| added.len())
     }
 
     pub fn free(&self, address: IpAddr) -> Result<(), Error> {
@@ -99,21 +104,26 @@ impl Store {
             let Some(address) = entry.file_name().to_str().and_then(|name| name.parse::<IpAddr>().ok()) else {
                 continue;
             };
-            let content = match keelson_files::read(&entry.path()) {
-                Ok(content) => String::from_utf8(content).unwrap_or_default(),
-                Err(error) if error.kind() == io::ErrorKind::InvalidData => String::new(),
-                Err(error) => return Err(failed("reading", &entry.path())(error)),
-            };
-            if content.is_empty() || content.contains('\0') {
-                self.free(address)?;
-                continue;
+            match self.owner_of(address)? {
+                Some(owner) => entries.push((address, owner)),
+                None => self.free(address)?,
             }
-            let mut lines = content.lines();
-            let container_id = lines.next().unwrap_or_default().trim().to_string();
-            let ifname = lines.next().unwrap_or_default().trim().to_string();
-            entries.push((address, Attachment { container_id, ifname }));
         }
         Ok(entries)
+    }
+
+    /// Returns `None` if the address has no file, or a damaged one.
+    fn owner_of(&self, address: IpAddr) -> Result<Option<Attachment>, Error> {
+        let path = self.directory.join(address.to_string());
+        let content = match keelson_files::read(&path) {
+            Ok(content) => String::from_utf8(content).unwrap_or_default(),
+            Err(error) if matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::NotFound) => String::new(),
+            Err(error) => return Err(failed("reading", &path)(error)),
+        };
+        let mut lines = content.lines();
+        let container_id = lines.next().unwrap_or_default().trim().to_string();
+        let ifname = lines.next().unwrap_or_default().trim().to_string();
+        Ok((!content.is_empty() && !content.contains('\0')).then_some(Attachment { container_id, ifname }))
     }
 }
 
@@ -138,8 +148,10 @@ mod tests {
         assert!(store.reserve(address, &attachment("a", "eth0"), 0).expect("reserve"));
         assert!(!store.reserve(address, &attachment("b", "eth0"), 0).expect("reserve"));
         assert_eq!(store.last_reserved(0), Some(address));
-        assert_eq!(store.release(&attachment("a", "eth1")).expect("release"), 0);
-        assert_eq!(store.release(&attachment("a", "eth0")).expect("release"), 1);
+        assert_eq!(store.release(&attachment("a", "eth1"), &[address]).expect("release"), 0);
+        // This cannot be read, and need not be.
+        fs::create_dir(directory.path().join("net/10.0.0.9")).expect("directory");
+        assert_eq!(store.release(&attachment("a", "eth0"), &[address]).expect("release"), 1);
         assert!(store.reserve(address, &attachment("b", "eth0"), 0).expect("reserve"));
     }
 
@@ -162,6 +174,6 @@ mod tests {
         fs::write(directory.path().join("net/10.0.0.7"), "old\r\neth0").expect("write");
         fs::write(directory.path().join("net/10.0.0.8"), "older").expect("write");
         assert_eq!(store.owned_by(&attachment("old", "eth0")).expect("list").len(), 1);
-        assert_eq!(store.release(&attachment("older", "eth0")).expect("release"), 1);
+        assert_eq!(store.release(&attachment("older", "eth0"), &[]).expect("release"), 1);
     }
 }
