@@ -37,6 +37,8 @@ pub struct Context {
     pub(crate) provision: Arc<Provision>,
     /// The node's last disk pressure was for want of inodes.
     pub(crate) lacks_inodes: Arc<AtomicBool>,
+    /// Every new pod gets a pause container.
+    pub(crate) pause_containers: bool,
 }
 
 pub struct Parts {
@@ -73,6 +75,7 @@ impl Context {
             lease_gate: Arc::default(),
             provision: Arc::default(),
             lacks_inodes: Arc::default(),
+            pause_containers: false,
         }
     }
 

@@ -26,6 +26,7 @@ mod log_files;
 mod machine;
 mod metrics;
 mod moves;
+mod namespace_files;
 pub mod network;
 pub mod node;
 mod node_facts;

@@ -202,6 +202,10 @@ pub struct Options {
     #[arg(long, num_args = 0..=1, require_equals = true, default_value_t = false, default_missing_value = "true")]
     #[arg(action = clap::ArgAction::Set)]
     pub single_process_oom_kill: bool,
+    /// Give every new pod a pause container, and not only those that need one.
+    #[arg(long, num_args = 0..=1, require_equals = true, default_value_t = false, default_missing_value = "true")]
+    #[arg(action = clap::ArgAction::Set)]
+    pub pause_containers: bool,
     /// Use the RuntimeDefault seccomp profile for containers that specify none.
     #[arg(long, num_args = 0..=1, require_equals = true, default_value_t = false, default_missing_value = "true")]
     #[arg(action = clap::ArgAction::Set)]

@@ -16,7 +16,7 @@ const RUN: usize = 12;
 const MAX_BYTES: usize = 128 << 10;
 
 #[derive(Clone, Default)]
-pub(crate) struct Redaction {
+pub struct Redaction {
     /// The letters and digits of each.
     values: Vec<Vec<u8>>,
     /// Hidden however short they are.

@@ -192,7 +192,7 @@ impl Runtime {
     }
 
     pub async fn start_container(&self, id: &str) -> Result<runtime::Container, runtime::Error> {
-        self.start_container_with(id, Default::default()).await
+        self.start_container_with(id, Default::default(), || Ok(())).await
     }
 
     /// What a container wrote over its image, and its logs.

@@ -10,13 +10,13 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use nodeagent::runtime::{Container, Runtime, Sandbox};
 
-use support::{Node, TIMEOUT, container_spec, exited, log_text, run};
+use support::{Holder, Node, TIMEOUT, container_spec, create_sandbox, exited, log_text, run};
 
 /// A pod whose container exits with 3 on SIGTERM.
-async fn running_pod() -> (Node, Runtime, Sandbox, Container) {
+async fn running_pod(holder: Holder) -> (Node, Runtime, Sandbox, Container) {
     let node = Node::start();
     let runtime = node.connect().await;
-    let sandbox = runtime.create_sandbox(&node.sandbox_spec("db")).await.expect("sandbox");
+    let sandbox = create_sandbox(&runtime, &node.sandbox_spec("db"), holder).await;
     let spec = container_spec("db", "trap 'exit 3' TERM; echo up; sleep 1000 & wait");
     let container = run(&runtime, &sandbox, &spec).await;
     eventually("it has set its trap", async || log_text(&container) == "up\n").await;
@@ -39,7 +39,11 @@ fn has_process(container: &Container) -> bool {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_containers_of_a_silent_shim_count_as_running_and_end_in_order() {
-    let (node, runtime, sandbox, container) = running_pod().await;
+    tokio::join!(stop_under_a_silent_shim(Holder::Mounts), stop_under_a_silent_shim(Holder::Pause));
+}
+
+async fn stop_under_a_silent_shim(holder: Holder) {
+    let (node, runtime, sandbox, container) = running_pod(holder).await;
     drop(runtime);
     signal_shim(&node, Signal::SIGSTOP);
 
@@ -59,7 +63,7 @@ async fn the_containers_of_a_silent_shim_count_as_running_and_end_in_order() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_container_that_outlives_its_shim_is_killed_before_it_counts_as_ended() {
-    let (node, runtime, sandbox, container) = running_pod().await;
+    let (node, runtime, sandbox, container) = running_pod(Holder::Mounts).await;
     // Without runc's state, containerd's clean-up kills nothing, and reports an exit all the same.
     fs::remove_file(node.path("runc/k8s.io").join(&container.id).join("state.json")).expect("runc's state");
     signal_shim(&node, Signal::SIGKILL);
@@ -70,7 +74,11 @@ async fn a_container_that_outlives_its_shim_is_killed_before_it_counts_as_ended(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_shim_that_containerd_has_given_up_goes_with_its_sandbox() {
-    let (mut node, runtime, sandbox, container) = running_pod().await;
+    tokio::join!(remove_with_a_lost_shim(Holder::Mounts), remove_with_a_lost_shim(Holder::Pause));
+}
+
+async fn remove_with_a_lost_shim(holder: Holder) {
+    let (mut node, runtime, sandbox, container) = running_pod(holder).await;
     drop(runtime);
     signal_shim(&node, Signal::SIGSTOP);
     node.kill_containerd();
@@ -87,7 +95,7 @@ async fn a_shim_that_containerd_has_given_up_goes_with_its_sandbox() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_command_fails_neither_for_a_silent_shim_nor_for_a_restart_of_containerd() {
     const LIMIT: Duration = Duration::from_secs(3);
-    let (mut node, runtime, sandbox, container) = running_pod().await;
+    let (mut node, runtime, sandbox, container) = running_pod(Holder::Mounts).await;
     signal_shim(&node, Signal::SIGSTOP);
     let command = ["true".to_owned()];
     let mut probe = std::pin::pin!(runtime.exec_sync(&container.id, &command, LIMIT));
@@ -108,7 +116,7 @@ async fn a_command_fails_neither_for_a_silent_shim_nor_for_a_restart_of_containe
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_container_whose_sandbox_dies_before_its_start_has_not_failed() {
-    let (node, runtime, sandbox, _) = running_pod().await;
+    let (node, runtime, sandbox, _) = running_pod(Holder::Pause).await;
     let late = runtime.create_container(&sandbox, &container_spec("late", "true")).await.expect("created");
     kill(Pid::from_raw(sandbox.pid as i32), Signal::SIGKILL).expect("the pause process");
     eventually("the sandbox has died", async || runtime.sandboxes().await.is_ok_and(|all| !all[0].ready)).await;

@@ -13,7 +13,7 @@ use nodeagent::runtime::{
 };
 use tokio::io::AsyncWriteExt;
 
-use support::{IMAGE, Node, Registry, TIMEOUT, busybox, container_spec, exited, log_text, run};
+use support::{Holder, IMAGE, Node, Registry, TIMEOUT, busybox, container_spec, create_sandbox, exited, log_text, run};
 
 async fn drain(session: &mut Session) -> (String, String) {
     let (mut stdout, mut stderr) = (String::new(), String::new());
@@ -43,7 +43,7 @@ async fn wait_for_output(session: &mut Session, wanted: &str) -> String {
 async fn node_with_pod(name: &str) -> (Node, Runtime, Sandbox) {
     let node = Node::start();
     let runtime = node.connect().await;
-    let sandbox = runtime.create_sandbox(&node.sandbox_spec(name)).await.expect("sandbox");
+    let sandbox = create_sandbox(&runtime, &node.sandbox_spec(name), Holder::Mounts).await;
     (node, runtime, sandbox)
 }
 

@@ -137,7 +137,8 @@ impl Service {
         let mut info = Texts::new();
         if request.verbose {
             let oci = self.context.runtime.stored_spec(&sandbox.id).await.map_err(failed)?;
-            info = verbose(&json!({"pid": sandbox.pid, "runtimeType": sandbox.shim(), "runtimeSpec": oci}));
+            let pid = self.context.runtime.process_in(sandbox).unwrap_or(0);
+            info = verbose(&json!({"pid": pid, "runtimeType": sandbox.shim(), "runtimeSpec": oci}));
         }
         Ok(cri::SandboxStatusResponse { status: Some(view.sandbox_status(sandbox)), info })
     }

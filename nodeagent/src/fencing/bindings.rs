@@ -85,6 +85,7 @@ impl Binder<'_> {
             match binding::plan(Inputs { binding, is_wanted, ordered, guarded, held }) {
                 Step::Wait => {}
                 Step::Guard(lease) => {
+                    self.context.lease_gate.guarded.lock().insert(uid.to_owned());
                     let cgroup = cgroups::parent(&self.context.node.cgroup_root, pod);
                     let directory = self.context.runtime.cgroup_directory(&cgroup);
                     orders.pods.extend(directory.map(|cgroup| (uid.to_owned(), GuardedPod { lease, cgroup })));
@@ -99,7 +100,7 @@ impl Binder<'_> {
             (_, None) => why_no_lease(&report),
             _ => "Either its lease was revoked and it is being replaced, or the API is out of reach".to_owned(),
         };
-        self.context.lease_gate.0.send_replace(Admissions { pods: admitted, lease: report.lease, obstacle });
+        self.context.lease_gate.admissions.send_replace(Admissions { pods: admitted, lease: report.lease, obstacle });
         orders.pods.retain(|uid, pod| present.contains(uid.as_str()) || pod.has_processes());
         orders.voters = voters.unwrap_or(orders.voters);
         // A guard without orders keeps its last pods for as long as they run, so it must first have seen their release.

@@ -53,7 +53,7 @@ impl Orders {
         self.settings.watchdog.is_some() && self.voters.are_enough()
     }
 
-    /// The pause container dies too, so a container that is just being created finds no namespaces to join.
+    /// A container that comes into the cgroup later does not start, because the agent then checks the lease again.
     pub fn kill_uncovered(&self, lease: Lease, now: Duration) {
         for pod in self.pods.values().filter(|pod| !lease.covers(pod.lease, now)) {
             pod.signal(libc::SIGKILL);

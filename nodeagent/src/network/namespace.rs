@@ -7,11 +7,12 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::{fs, io};
 
-use nix::mount::{MntFlags, MsFlags, mount, umount2};
+use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
 
 use super::Error;
-use crate::untrusted::if_found;
+use crate::namespace_files::{self, is_bound};
+use crate::untrusted::{blocking, if_found};
 
 pub(crate) const STANDARD_DIRECTORY: &str = "/var/run/netns";
 
@@ -33,22 +34,12 @@ impl NetworkNamespaces {
     /// Makes it with `lo` up; takes up what a run before has left half made.
     pub async fn create(&self, name: &str) -> Result<PathBuf, Error> {
         let path = self.path(name);
-        if is_namespace(&path) {
+        if is_bound(&path) {
             return Ok(path);
         }
-        fs::create_dir_all(&self.directory).map_err(Error::io("creating", &self.directory))?;
-        keelson_files::overwrite(&path, "").map_err(Error::io("creating", &path))?;
         let target = path.clone();
-        let (done, outcome) = tokio::sync::oneshot::channel();
-        // A thread of its own: it changes its namespace, and no other work may ever run on it after that.
-        std::thread::Builder::new()
-            .name("netns".into())
-            .spawn(move || {
-                let _ = done.send(make(&target));
-            })
-            .map_err(Error::io("starting a thread for", &path))?;
-        let outcome = outcome.await.unwrap_or_else(|_| Err(io::Error::other("thread ended")));
-        if let Err(error) = outcome {
+        // The thread changes its namespace, and ends with this work.
+        if let Err(error) = blocking(move || make(&target)).await.flatten() {
             let _ = fs::remove_file(&path);
             return Err(Error::io("creating network namespace", path)(error));
         }
@@ -58,11 +49,7 @@ impl NetworkNamespaces {
     /// Gives a name to the one that the process `pid` is in.
     pub fn adopt(&self, name: &str, pid: u32) -> Result<(), Error> {
         let path = self.path(name);
-        fs::create_dir_all(&self.directory).map_err(Error::io("creating", &self.directory))?;
-        keelson_files::overwrite(&path, "").map_err(Error::io("creating", &path))?;
-        let source = format!("/proc/{pid}/ns/net");
-        mount(Some(source.as_str()), &path, None::<&str>, MsFlags::MS_BIND, None::<&str>)
-            .map_err(|errno| Error::io("mounting", &path)(errno.into()))
+        namespace_files::bind(format!("/proc/{pid}/ns/net").as_ref(), &path).map_err(Error::io("mounting", &path))
     }
 
     /// From now on namespaces have a second name in `directory`, also those that exist.
@@ -70,18 +57,15 @@ impl NetworkNamespaces {
         share_as_iproute2_does(directory).map_err(Error::io("sharing", directory))?;
         self.public.get_or_init(|| directory.to_owned());
         let names = self.names()?;
-        names.iter().filter(|name| is_namespace(&self.path(name))).try_for_each(|name| self.publish(name).map(drop))
+        names.iter().filter(|name| is_bound(&self.path(name))).try_for_each(|name| self.publish(name).map(drop))
     }
 
     /// Gives it its second name, and returns the path for CNI plugins.
     pub(crate) fn publish(&self, name: &str) -> Result<PathBuf, Error> {
         let Some(directory) = self.public.get() else { return Ok(self.path(name)) };
         let path = public_path(directory, name);
-        if !is_namespace(&path) {
-            fs::create_dir_all(directory).map_err(Error::io("creating", directory))?;
-            keelson_files::overwrite(&path, "").map_err(Error::io("creating", &path))?;
-            mount(Some(&self.path(name)), &path, None::<&str>, MsFlags::MS_BIND, None::<&str>)
-                .map_err(|errno| Error::io("mounting", &path)(errno.into()))?;
+        if !is_bound(&path) {
+            namespace_files::bind(&self.path(name), &path).map_err(Error::io("mounting", &path))?;
         }
         Ok(path)
     }
@@ -91,9 +75,7 @@ impl NetworkNamespaces {
         // An earlier agent may have published it.
         let public = self.public.get().map_or(Path::new(STANDARD_DIRECTORY), PathBuf::as_path);
         for path in [public_path(public, name), self.path(name)] {
-            // Unmounts whatever has piled up, then takes the file away.
-            while umount2(&path, MntFlags::MNT_DETACH).is_ok() {}
-            if_found(fs::remove_file(&path)).map_err(Error::io("removing", path))?;
+            namespace_files::remove(&path).map_err(Error::io("removing", path))?;
         }
         Ok(())
     }
@@ -121,16 +103,10 @@ fn share_as_iproute2_does(directory: &Path) -> io::Result<()> {
     Ok(())
 }
 
-fn is_namespace(path: &Path) -> bool {
-    use nix::sys::statfs::{NSFS_MAGIC, statfs};
-    statfs(path).is_ok_and(|status| status.filesystem_type() == NSFS_MAGIC)
-}
-
 fn make(target: &Path) -> io::Result<()> {
     unshare(CloneFlags::CLONE_NEWNET)?;
     set_loopback_up()?;
-    mount(Some("/proc/thread-self/ns/net"), target, None::<&str>, MsFlags::MS_BIND, None::<&str>)?;
-    Ok(())
+    namespace_files::bind(Path::new("/proc/thread-self/ns/net"), target)
 }
 
 /// Two ioctls in the namespace that the thread is in: starting a plugin for it would cost more than the rest.

@@ -94,6 +94,7 @@ impl Factory {
             counter: 0,
             probes: BTreeMap::new(),
             alarm: None,
+            report_at: None,
             volume_watch: None,
             done: false,
         }
@@ -130,6 +131,8 @@ pub struct PodActor {
     reported_version: String,
     /// The current status, which may not have been reported yet.
     wanted: PodStatus,
+    /// When a status that is about to be superseded is reported all the same.
+    report_at: Option<Timestamp>,
     done: bool,
 }
 
@@ -158,7 +161,6 @@ impl Role for PodActor {
             let known = self.pod.status.as_ref().and_then(|status| status.start_time.clone());
             known.map_or_else(Timestamp::now, |time| time.0)
         });
-        // The resources are set now, so that they are saved with the start time and need no synced write of their own.
         self.memory.durable.resources.get_or_insert_with(|| allocation::whole(&self.pod));
         // Earlier releases kept the volumes, the shared memory and the cgroup of a pod that had ended.
         if self.memory.durable.sandbox_released && volumes::all(&self.directory).exists() {
@@ -428,8 +430,9 @@ impl PodActor {
         let is_settled = self.memory.volumes_ready && self.memory.ending_since.is_none();
         let renewal = self.context().tokens.renew_at(spec::uid(&self.pod)).filter(|_| is_settled);
         let report = self.memory.retries.get(&Operation::ReportStatus).map(|backoff| backoff.until());
-        let report = report.max(self.factory.silent_until).filter(|until| *until > now);
-        let next = wake_at.into_iter().chain(renewal).chain(report).min();
+        let report = report.max(self.factory.silent_until);
+        let reports = [report, self.report_at].into_iter().flatten().filter(|until| *until > now);
+        let next = wake_at.into_iter().chain(renewal).chain(reports).min();
         self.alarm = next.map(|instant| {
             let wait = Duration::try_from(instant.duration_since(now)).unwrap_or_default();
             let link = self.factory.link.clone();
@@ -445,7 +448,7 @@ impl PodActor {
     /// Queues a write of the pod's state file, unless the pod's directory does not exist or is being removed.
     fn save(&mut self) {
         let exists = self.memory.prepared && !self.memory.cleaned && !self.memory.is_running(&Operation::CleanUp);
-        if exists {
+        if exists && self.memory.durable.has_history() {
             self.saver.save(&self.memory.durable, &self.context().tasks);
         }
     }

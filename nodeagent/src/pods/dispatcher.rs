@@ -111,6 +111,12 @@ pub async fn run(
     }
 }
 
+/// Returns false for most changes of a pod's status, which leave the node's allocated resources as they are.
+fn may_change_resources(change: &Event<Pod>) -> bool {
+    let Event::Applied { old: Some(old), new } = change else { return true };
+    spec::uid(old) != spec::uid(new) || old.spec != new.spec || spec::has_ended(old) != spec::has_ended(new)
+}
+
 /// Admits pods, keeps one actor for each, and routes API and runtime events to these actors.
 struct Dispatcher {
     context: Context,
@@ -156,9 +162,11 @@ impl Dispatcher {
                 }
                 change = changes.next(), if is_synced => {
                     let Some(change) = change else { return Ok(()) };
+                    let affects_others = may_change_resources(&change);
                     self.pod_changed(change).await;
-                    self.retry_deferred_resizes().await;
-                    self.update_qos_cgroups();
+                    if self.retry_deferred_resizes().await || affects_others {
+                        self.update_qos_cgroups();
+                    }
                 }
                 () = self.files.changed() => {
                     self.manifest_pods = self.files.read();

@@ -66,6 +66,14 @@ pub struct Durable {
     pub resources: Option<ResourceRequirements>,
 }
 
+impl Durable {
+    /// Returns false until a container has run or failed, or the pod has ended. Until then the next agent finds all of this in the API.
+    pub(super) fn has_history(&self) -> bool {
+        let has_run = |container: &ContainerMemory| !container.probed_id.is_empty() || container.last.is_some();
+        self.verdict.is_some() || self.sandbox_released || self.containers.values().any(has_run)
+    }
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ContainerMemory {

@@ -21,7 +21,7 @@ pub async fn run(context: Context, pods: Informer<Pod>, mut running: watch::Rece
     if !pods.synced().await {
         return;
     }
-    let mut changes = pods.subscribe();
+    let mut changes = pods.subscribe_to(spec::is_mirror);
     let mut retry = RETRY;
     loop {
         let wanted = running.borrow_and_update().clone();

@@ -19,13 +19,13 @@ pub struct Observation {
     pub containers: Vec<Container>,
 }
 
-/// A pod sandbox: the pause container and the namespaces that it holds.
+/// A pod sandbox: the namespaces that the pod's containers share.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Sandbox {
     pub id: String,
     /// 0 for a pod's first sandbox, one more for each that replaces it.
     pub attempt: u32,
-    /// The pause container runs.
+    /// Containers can join it.
     pub running: bool,
     pub created_at: Timestamp,
     /// Empty for pods in the host's network.

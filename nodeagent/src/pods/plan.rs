@@ -36,7 +36,7 @@ pub enum Action {
     CreateSandbox {
         attempt: u32,
     },
-    /// Tear down the network and end the pause container.
+    /// Tear down the network and release the namespaces.
     StopSandbox {
         id: Option<String>,
     },

@@ -22,13 +22,17 @@ pub fn directory(root: &Path, uid: &str) -> PathBuf {
 }
 
 pub fn prepare(directory: &Path, pod: &Pod) -> io::Result<()> {
-    keelson_files::Durable.create_directory(directory, 0o750)?;
+    let parent = directory.parent().unwrap_or(directory);
+    keelson_files::Durable.create_directory(parent, keelson_files::PARENTS)?;
+    // The write below syncs the directory.
+    keelson_files::Volatile.create_directory(directory, 0o750)?;
     for part in ["volumes", "containers", "plugins"] {
         std::fs::create_dir_all(directory.join(part))?;
     }
     // Secrets lie below, with modes that are meant for the pod's users and not for the node's.
     std::fs::set_permissions(directory, std::fs::Permissions::from_mode(0o750))?;
-    write(&directory.join(POD), pod)
+    write(&directory.join(POD), pod)?;
+    keelson_files::sync(parent)
 }
 
 pub fn save(directory: &Path, state: &Durable) -> io::Result<()> {

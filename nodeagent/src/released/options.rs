@@ -31,6 +31,7 @@ macro_rules! options {
                     standard_paths_root: String::new(),
                     default_reserved_memory: None,
                     fencing_watchdog: None,
+                    pause_containers: false,
                     volume_move_rate: crate::options::VOLUME_MOVE_RATE.parse().expect("it is a quantity"),
                     enforce_node_allocatable: vec!["pods".to_owned()],
                     $($field: options.$field,)*

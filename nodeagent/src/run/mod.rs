@@ -97,7 +97,7 @@ fn create_context(
     let shutdown = &process.shutdown;
     let recorder = EventRecorder::new(&client, "kubelet", &facts.name, shutdown);
     let tokens = Tokens::new(client.clone());
-    Ok(Context::new(Parts {
+    let mut context = Context::new(Parts {
         tasks: tokio::runtime::Handle::current(),
         csi: Arc::new(Csi::new(client.clone(), recorder.clone(), tokens.clone(), &facts.root_dir, &facts.name)?),
         shutting_down: false.into(),
@@ -114,7 +114,9 @@ fn create_context(
         process: process.clone(),
         client,
         runtime,
-    }))
+    });
+    context.pause_containers = options.pause_containers;
+    Ok(context)
 }
 
 /// Makes the agent's directories appear where add-ons expect the kubelet's, and returns a process that stands in for the kubelet.

@@ -9,6 +9,8 @@ use super::{Error, Resources, Usage};
 use crate::untrusted::if_found;
 
 const DEFAULT_PERIOD: u64 = 100_000;
+/// The controllers of version 2 that are enabled below each group.
+const DELEGATED: [&str; 5] = ["+cpu", "+memory", "+pids", "+cpuset", "+hugetlb"];
 
 /// Where the controllers are.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -72,7 +74,8 @@ impl Cgroups {
         if self.is_unified() {
             return self.ensure_unified(relative, resources);
         }
-        for controller in ["cpu", "memory", "pids"] {
+        // A pod can be measured, frozen and limited before runc has created anything for it.
+        for controller in ["cpu", "cpuacct", "freezer", "hugetlb", "memory", "pids"] {
             let Some(root) = self.hierarchy(controller) else { continue };
             let path = root.join(relative);
             fs::create_dir_all(&path).map_err(Error::io("creating cgroup", &path))?;
@@ -88,7 +91,7 @@ impl Cgroups {
         let mut path = root.clone();
         for part in relative.split('/') {
             // A controller that the parent does not have is one that limits cannot be set of: that is said below.
-            for controller in ["+cpu", "+memory", "+pids", "+cpuset"] {
+            for controller in DELEGATED {
                 let _ = keelson_files::overwrite(path.join("cgroup.subtree_control"), controller);
             }
             path.push(part);
@@ -99,7 +102,7 @@ impl Cgroups {
                 _ => {}
             }
         }
-        for controller in ["+cpu", "+memory", "+pids", "+cpuset"] {
+        for controller in DELEGATED {
             let _ = keelson_files::overwrite(path.join("cgroup.subtree_control"), controller);
         }
         for (file, value) in version_two(resources) {
@@ -114,8 +117,7 @@ impl Cgroups {
         if self.is_unified() { in_unified() } else { self.hierarchy("hugetlb").is_some() }
     }
 
-    /// Limits what a group uses and what it reserves of the pages of one size, such as `2MB`. The OCI runtime has put the group
-    /// under the controller when it made the sandbox; one that does not, and a kernel that counts no reservations, are passed over.
+    /// Limits what a group uses and what it reserves of the pages of one size, such as `2MB`. Older kernels count no reservations.
     pub fn limit_huge_pages(&self, group: &str, size: &str, bytes: i64) -> Result<(), Error> {
         let (root, limit) = match self.is_unified() {
             true => (self.unified.as_deref(), "max"),
@@ -222,7 +224,8 @@ fn version_one(controller: &str, resources: &Resources) -> Vec<(&'static str, St
         "memory" => {
             files.extend(resources.memory_limit.map(|limit| ("memory.limit_in_bytes", limit.to_string())));
         }
-        _ => files.extend(resources.pids_limit.map(|limit| ("pids.max", limit.to_string()))),
+        "pids" => files.extend(resources.pids_limit.map(|limit| ("pids.max", limit.to_string()))),
+        _ => {}
     }
     files
 }
@@ -247,6 +250,10 @@ fn weight(shares: u64) -> u64 {
 }
 
 fn remove_tree(path: &Path) -> Result<(), Error> {
+    // runc has usually removed the groups below.
+    if if_found(fs::remove_dir(path)).is_ok() {
+        return Ok(());
+    }
     let listed = if_found(fs::read_dir(path)).map_err(Error::io("listing cgroup", path))?;
     let Some(entries) = listed else { return Ok(()) };
     for entry in entries.flatten() {

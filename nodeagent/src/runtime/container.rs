@@ -1,34 +1,25 @@
-//! Containers of a sandbox: made, started, stopped, removed.
+//! Containers of a sandbox: created and removed.
 
 use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use containerd_client::services::v1::{
-    CreateContainerRequest, CreateTaskRequest, DeleteContainerRequest, StartRequest,
-};
+use containerd_client::services::v1::{CreateContainerRequest, DeleteContainerRequest};
 use containerd_client::types::Mount as SnapshotMount;
-use tonic::Code;
 
 use super::containerd::{failed, missing_is_fine};
-use super::error::is_inconclusive;
 use super::handlers::Handler;
 use super::image::Unpacked;
 use super::record::{ContainerRecord, Record};
-use super::sandbox::oci_failure;
-use super::shims::Need;
 use super::stop::stop_signal;
 use super::table::Row;
-use super::user_namespace::{self, Shifted};
+use super::user_namespace;
 use super::{
-    Container, ContainerFilter, ContainerSpec, ContainerState, Emptied, Error, Event, Exit, Extras, Image, Runtime,
-    Sandbox, blocking, declared_volumes, logs, oci, random_id,
+    Container, ContainerFilter, ContainerSpec, ContainerState, Emptied, Error, Extras, Image, Runtime, Sandbox,
+    blocking, declared_volumes, logs, oci, random_id,
 };
-use crate::redaction::Redaction;
 use crate::untrusted;
-
-const START_ERROR_EXIT_CODE: i32 = 128;
 
 /// What the OCI spec of a container is made from.
 #[derive(Clone)]
@@ -43,18 +34,6 @@ struct SpecInputs {
     termination_message_file: Option<PathBuf>,
     /// The host directory for the volumes that the image declares.
     volumes_home: PathBuf,
-}
-
-/// The outcome of a start that was not rejected.
-#[derive(Clone, Copy)]
-enum Start {
-    Confirmed {
-        pid: u32,
-    },
-    /// The request got no response. The container counts as running until its shim says otherwise.
-    Unknown {
-        pid: u32,
-    },
 }
 
 impl Runtime {
@@ -83,7 +62,7 @@ impl Runtime {
         let inner = &self.inner;
         // The caller's copy of the sandbox may predate a restart of the agent.
         let sandbox = &inner.table.require_sandbox(&sandbox.id)?;
-        if !sandbox.ready || sandbox.pid == 0 {
+        if !sandbox.ready || (sandbox.pid == 0 && sandbox.pins.is_none()) {
             return Err(Error::NotRunning(sandbox.id.clone()));
         }
         let (image, unpacked) =
@@ -113,7 +92,7 @@ impl Runtime {
         match made {
             Ok(record) => {
                 let container = from_record(&id, &record);
-                inner.table.put(Row { container: container.clone(), record, ending: false });
+                inner.table.put(Row::new(container.clone(), record));
                 Ok(container)
             }
             Err(error) => {
@@ -147,7 +126,7 @@ impl Runtime {
             id, spec, sandbox, image: unpacked, root: mounts, termination_message_file, volumes_home, ..
         } = inputs.clone();
         let runtime = self.clone();
-        let pod_cgroup = sandbox.cgroup_parent.clone();
+        let (pod_cgroup, volatile) = (sandbox.cgroup_parent.clone(), !extras.syncs_at_exit);
         let mut oci =
             blocking(move || extras.apply(runtime.oci_spec(inputs)?, &runtime.inner.cgroups, &pod_cgroup)).await?;
         let handler = Handler::of_record(&sandbox.runtime);
@@ -160,6 +139,7 @@ impl Runtime {
         }
         let record = ContainerRecord {
             shifted,
+            volatile,
             user: oci.process().as_ref().map(|process| process.user().clone().into()),
             pod: sandbox.pod.clone(),
             sandbox_id: sandbox.id.clone(),
@@ -181,9 +161,7 @@ impl Runtime {
             volumes: Some(volumes_home),
             annotations: spec.annotations.clone(),
         };
-        let stored = Record::Container(record.clone())
-            .stored(&id, &image.reference, &inner.options.snapshotter, &oci, inner.options.runc_root.as_deref())
-            .map_err(|error| Error::InvalidSpec(error.to_string()))?;
+        let stored = Record::Container(record.clone()).stored(&id, Some(image), &oci, &inner.options)?;
         logs::mark_unstarted(&inner.options, &id).map_err(Error::io("marking as not started", &id))?;
         let create = CreateContainerRequest { container: Some(stored) };
         inner.containerd.containers().create(create).await.map_err(failed("creating container"))?;
@@ -243,129 +221,6 @@ impl Runtime {
         Ok(Some(path))
     }
 
-    /// Starts a created container. An error leaves it Exited with reason `StartError` and exit code 128, or Created if
-    /// containerd or the shim did not respond before it could run. A container whose sandbox has died is removed. `redaction`
-    /// is applied to the error, which also becomes the exit message.
-    pub(crate) async fn start_container_with(&self, id: &str, redaction: Redaction) -> Result<Container, Error> {
-        let (runtime, id) = (self.clone(), id.to_string());
-        super::to_the_end(async move { runtime.start(&id, &redaction).await }).await
-    }
-
-    /// Starts a container unless it already runs, and records the outcome in the table.
-    async fn start(&self, id: &str, redaction: &Redaction) -> Result<Container, Error> {
-        let row = self.inner.table.require(id)?;
-        if row.container.is_running() {
-            return Ok(row.container);
-        }
-        match self.through_shim(id, Need::Response, self.run_task(id, &row.record)).await {
-            Ok(start) => self.record_started(id, start),
-            Err(error) if error.is_inconclusive() => {
-                self.poll_shim(id, Need::Progress);
-                Err(error)
-            }
-            Err(error) => self.fail_start(id, &row, error, redaction).await,
-        }
-    }
-
-    /// Marks a container as running unless it has already exited, arranges to learn of its exit, and announces the start.
-    fn record_started(&self, id: &str, start: Start) -> Result<Container, Error> {
-        let (Start::Confirmed { pid } | Start::Unknown { pid }) = start;
-        let started_at = SystemTime::now();
-        let container = self.inner.table.change(id, |container| {
-            // The container may have exited already.
-            if container.state == ContainerState::Created {
-                container.state = ContainerState::Running { started_at };
-                container.pid = pid;
-            } else if let ContainerState::Exited(exit) = &mut container.state {
-                exit.started_at.get_or_insert(started_at.min(exit.finished_at));
-            }
-        });
-        let container = container.ok_or_else(|| Error::NotFound { kind: "container", id: id.to_string() })?;
-        self.expect_exit_event(id, pid);
-        if let Start::Unknown { .. } = start {
-            self.poll_shim(id, Need::Progress);
-        }
-        self.inner
-            .table
-            .announce(Event::ContainerStarted { pod_uid: container.pod.uid.clone(), container_id: id.to_string() });
-        Ok(container)
-    }
-
-    /// Records a failed start as an exit with reason `StartError`, or removes the container if its sandbox has died.
-    /// Always fails: with the redacted `error`, or with the error of the clean-up.
-    async fn fail_start(&self, id: &str, row: &Row, error: Error, redaction: &Redaction) -> Result<Container, Error> {
-        let (now, message) = (SystemTime::now(), redaction.apply(&error.to_string()));
-        let quotes_secret = message != error.to_string();
-        // The runtime has also written its error to the container's standard error.
-        if quotes_secret && let Err(error) = logs::discard(&row.record) {
-            tracing::warn!(container = id, %error, "cannot empty the log of a container that did not start");
-        }
-        let error = if quotes_secret { Error::Oci(message) } else { error };
-        let exit = Exit {
-            started_at: None,
-            finished_at: now,
-            exit_code: START_ERROR_EXIT_CODE,
-            signal: 0,
-            reason: "StartError".into(),
-            message: error.to_string(),
-        };
-        self.delete_task(id).await?;
-        let _ = self.sync_sandbox(&row.record.sandbox_id).await;
-        match self.inner.table.sandbox(&row.record.sandbox_id) {
-            Some(sandbox) if sandbox.ready => self.settle(id, exit).await,
-            // The container has not failed, and gets its start in the pod's next sandbox.
-            _ => self.remove_container(id).await?,
-        }
-        Err(error)
-    }
-
-    /// Sets up the container's mounts and log streams, and creates and starts its containerd task.
-    async fn run_task(&self, id: &str, record: &ContainerRecord) -> Result<Start, Error> {
-        let inner = &self.inner;
-        let mut rootfs = self.snapshot_mounts(id).await?;
-        let sandbox = inner.table.require_sandbox(&record.sandbox_id)?;
-        let mut shifted = None;
-        if let Some(first) = sandbox.first_user {
-            let (directory, sources) = (self.shifted_mounts().join(id), record.shifted.clone());
-            let failed = Error::io("shifting the mounts of", id.to_owned());
-            let shift = move || {
-                let shifted = Shifted::new(directory, (sandbox.pid, first), &sources, &mut rootfs).map_err(failed)?;
-                Ok((Some(shifted), rootfs))
-            };
-            (shifted, rootfs) = blocking(shift).await?;
-        }
-        let streams = logs::streams(&inner.options, &inner.logger, id, record)?;
-        if let Err(error) = logs::link(&inner.options, id, record) {
-            tracing::warn!(container = id, %error, "log collectors will not find a container's log");
-        }
-        let task = CreateTaskRequest {
-            container_id: id.to_string(),
-            rootfs,
-            stdin: streams.stdin,
-            stdout: streams.stdout,
-            stderr: streams.stderr,
-            terminal: record.tty,
-            options: Handler::of_record(&record.runtime).shim_options(inner.options.runc_root.as_deref()),
-            ..CreateTaskRequest::default()
-        };
-        let pid = match inner.containerd.tasks().create(task).await {
-            Ok(created) => created.into_inner().pid,
-            // An earlier agent created the task, and died before starting it.
-            Err(status) if status.code() == Code::AlreadyExists => 0,
-            Err(status) => return Err(oci_failure(status)),
-        };
-        if shifted.is_some() && pid != 0 {
-            user_namespace::give_streams(pid).map_err(Error::io("giving away the streams of", id))?;
-        }
-        logs::mark_started(&inner.options, id).map_err(Error::io("marking as started", id))?;
-        let start = StartRequest { container_id: id.to_string(), exec_id: String::new() };
-        match inner.containerd.tasks().start(start).await {
-            Ok(started) => Ok(Start::Confirmed { pid: started.into_inner().pid.max(pid) }),
-            Err(status) if is_inconclusive(&status) => Ok(Start::Unknown { pid }),
-            Err(status) => Err(oci_failure(status)),
-        }
-    }
-
     /// Removes a container and its files, killing it first if it runs. Its log files stay. An unknown ID is no error.
     pub async fn remove_container(&self, id: &str) -> Result<(), Error> {
         let Some(row) = self.inner.table.row(id) else { return Ok(()) };
@@ -389,8 +244,11 @@ impl Runtime {
         let Some(row) = self.inner.table.row(id) else { return Ok(()) };
         self.delete_task(id).await?;
         self.empty_cgroup(&row.record.cgroup).await?;
-        self.remove_snapshot(id).await?;
-        if let Some(home) = row.record.volumes {
+        if !row.is_snapshot_deleted {
+            self.remove_snapshot(id).await?;
+            self.inner.table.change_row(id, |row| row.is_snapshot_deleted = true);
+        }
+        if let Some(home) = row.record.volumes.filter(|home| !matches!(fs::exists(home), Ok(false))) {
             blocking(move || untrusted::remove_tree(&home).map_err(Error::io("removing", &home))).await?;
         }
         Ok(())

@@ -27,6 +27,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
 use super::Error;
+use super::error::is_inconclusive;
 
 /// What the names of our leases and of content on its way begin with.
 pub const OURS: &str = "keelson-";
@@ -179,6 +180,15 @@ pub struct Lease {
 /// Turns a status into our error.
 pub fn failed(action: &'static str) -> impl Fn(Status) -> Error {
     move |status| Error::Containerd { action, status: Box::new(status) }
+}
+
+/// Converts containerd's error for creating or starting a task into an error in upstream's wording. An inconclusive error stays
+/// inconclusive.
+pub fn oci_failure(status: tonic::Status) -> Error {
+    if is_inconclusive(&status) {
+        return failed("starting task")(status);
+    }
+    Error::Oci(format!("failed to create containerd task: {}", status.message()))
 }
 
 pub fn no_response(action: &'static str) -> Error {

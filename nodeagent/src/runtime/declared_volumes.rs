@@ -8,7 +8,7 @@ use std::{fs, io};
 
 use containerd_client::types::Mount as SnapshotMount;
 
-use super::{Error, Mount, mounting};
+use super::{Error, Mount, mounting, volatile};
 use crate::untrusted::{self, Handle, Mounts};
 
 /// Of one image. Each is a copy and a mount.
@@ -33,7 +33,9 @@ pub fn make(declared: &[String], mounted: &[Mount], root: &[SnapshotMount], home
     mounting::unmount(&view).map_err(Error::io("unmounting", &view))?;
     untrusted::remove_tree(home).map_err(Error::io("removing", home))?;
     fs::create_dir_all(&view).map_err(Error::io("creating", &view))?;
-    mounting::mount_snapshot(root, &view).map_err(Error::io("mounting", &view))?;
+    let mut root = root.to_vec();
+    let _marker = volatile::skip_syncs(&mut root);
+    mounting::mount_snapshot(&root, &view).map_err(Error::io("mounting", &view))?;
     let made: Result<Vec<Mount>, Error> = wanted
         .into_iter()
         .enumerate()

@@ -181,6 +181,7 @@ impl Runtime {
     pub(super) async fn settle(&self, id: &str, exit: Exit) {
         if let Some(row) = self.inner.table.begin_end(id) {
             self.kill_remains(&row).await;
+            self.kill_shim_if_distrusted(id).await;
             self.write_down(id, &exit).await;
             self.tell(id, exit);
         }

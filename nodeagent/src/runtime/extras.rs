@@ -1,4 +1,4 @@
-//! What devices and huge pages add to the OCI spec of a container.
+//! What devices, huge pages and volumes add to the spec of a container.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -17,6 +17,8 @@ pub struct Extras {
     /// For the OCI runtime and its hooks.
     pub annotations: BTreeMap<String, String>,
     pub huge_pages: Vec<HugePageLimit>,
+    /// The container's end syncs the disk that its writable layer is on, and with it the volumes there.
+    pub syncs_at_exit: bool,
 }
 
 #[derive(Clone, Debug)]

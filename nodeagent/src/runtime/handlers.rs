@@ -137,9 +137,8 @@ impl Handler {
         self.binary_name().is_some_and(|name| name.starts_with("runsc"))
     }
 
-    /// A virtual machine or gVisor takes over the interfaces that it finds when it starts.
-    pub fn needs_network_first(&self) -> bool {
-        self.shim != RUNC || self.binary.is_some()
+    pub fn is_runc(&self) -> bool {
+        self.shim == RUNC && self.binary.is_none()
     }
 
     /// Those of a pod's annotations that the runtime gets.

@@ -57,9 +57,9 @@ pub fn signal(pid: u32, signal: i32) -> bool {
     i32::try_from(pid).is_ok_and(|pid| pid > 0 && unsafe { libc::kill(pid, signal) } == 0)
 }
 
-/// The processes of the shim that containerd started for a sandbox. Blocks.
-pub fn shims_of(sandbox_id: &str) -> io::Result<Vec<u32>> {
-    let argument = format!("\0-id\0{sandbox_id}\0");
+/// The processes of the shim that containerd started for a task. Blocks.
+pub fn shims_of(task_id: &str) -> io::Result<Vec<u32>> {
+    let argument = format!("\0-id\0{task_id}\0");
     let is_shim = |pid: &u32| {
         let read = |file| fs::read_to_string(format!("/proc/{pid}/{file}")).unwrap_or_default();
         // The name comes first: to read a command line waits for a process that hangs in a page fault.

@@ -4,7 +4,7 @@
 //! in an extension. How a container ended is a second one, written before its task is let go.
 
 use std::collections::{BTreeMap, HashMap};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::SystemTime;
 
 use containerd_client::services::v1::{Container as Stored, container::Runtime as StoredRuntime};
@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::handlers::{Handler, RUNC};
-use super::{Exit, PodIdentity, TerminationMessagePolicy};
+use super::{Error, Exit, Image, Options, PodIdentity, TerminationMessagePolicy};
 
 pub const KIND: &str = "keelson.dev/kind";
 pub const SANDBOX: &str = "keelson.dev/sandbox";
@@ -45,6 +45,9 @@ pub struct SandboxRecord {
     pub host_ipc: bool,
     pub first_user: Option<u32>,
     pub share_process_namespace: bool,
+    /// The sandbox has [no pause container](super::pinning), and so no task, image or snapshot.
+    #[serde(default)]
+    pub pinned: bool,
     pub annotations: BTreeMap<String, String>,
 }
 
@@ -76,6 +79,9 @@ pub struct ContainerRecord {
     /// What it binds with shifted owners, in a pod that has a user namespace.
     #[serde(default)]
     pub shifted: Vec<PathBuf>,
+    /// Its writable layer is [mounted without syncs](super::volatile).
+    #[serde(default)]
+    pub volatile: bool,
     pub user: Option<Box<oci_spec::runtime::User>>,
     pub annotations: BTreeMap<String, String>,
 }
@@ -118,25 +124,28 @@ impl Record {
         labels
     }
 
-    /// As containerd is told to make it.
+    /// Returns the container that containerd is told to create. Without an image it has no snapshot.
     pub fn stored(
         &self,
         id: &str,
-        image: &str,
-        snapshotter: &str,
+        image: Option<&Image>,
         spec: &oci_spec::runtime::Spec,
-        runc_root: Option<&Path>,
-    ) -> Result<Stored, serde_json::Error> {
+        options: &Options,
+    ) -> Result<Stored, Error> {
+        let invalid = |error: serde_json::Error| Error::InvalidSpec(error.to_string());
         let handler = self.handler();
         Ok(Stored {
             id: id.to_string(),
             labels: self.labels(),
-            image: image.to_string(),
-            runtime: Some(StoredRuntime { options: handler.shim_options(runc_root), name: handler.shim }),
-            spec: Some(Any { type_url: SPEC_TYPE.into(), value: serde_json::to_vec(spec)? }),
-            snapshotter: snapshotter.to_string(),
-            snapshot_key: id.to_string(),
-            extensions: HashMap::from([(RECORD.to_string(), document(RECORD, self)?)]),
+            image: image.map(|image| image.reference.clone()).unwrap_or_default(),
+            runtime: Some(StoredRuntime {
+                options: handler.shim_options(options.runc_root.as_deref()),
+                name: handler.shim,
+            }),
+            spec: Some(Any { type_url: SPEC_TYPE.into(), value: serde_json::to_vec(spec).map_err(invalid)? }),
+            snapshotter: options.snapshotter.clone(),
+            snapshot_key: image.map(|_| id.to_string()).unwrap_or_default(),
+            extensions: HashMap::from([(RECORD.to_string(), document(RECORD, self).map_err(invalid)?)]),
             ..Stored::default()
         })
     }

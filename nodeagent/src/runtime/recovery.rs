@@ -11,7 +11,7 @@ use super::containerd::{failed, no_response};
 use super::record::{KIND, Record, SANDBOX, SandboxRecord, exit_of};
 use super::shims::{Need, Silence};
 use super::table::Row;
-use super::{ContainerState, Error, Runtime, container, image_volumes, sandbox};
+use super::{ContainerState, Error, Runtime, container, image_volumes, pinning};
 
 const PARALLEL_RECOVERIES: usize = 16;
 
@@ -44,7 +44,7 @@ impl Runtime {
                 Some(Record::Container(record)) => {
                     let mut container = container::from_record(&one.id, &record);
                     container.state = exit_of(one).map_or(ContainerState::Created, ContainerState::Exited);
-                    self.inner.table.put(Row { container, record, ending: false });
+                    self.inner.table.put(Row::new(container, record));
                 }
                 None => with_unknown_containers.extend(one.labels.get(SANDBOX)),
             }
@@ -54,9 +54,8 @@ impl Runtime {
     }
 
     fn adopt_sandbox(&self, id: &str, record: &SandboxRecord) {
-        let mut found = sandbox::from_record(id, record);
+        let mut found = self.sandbox_of_record(id, record);
         if !record.host_network {
-            found.netns = Some(self.inner.namespaces.path(id));
             found.ips = self.primary_first(self.inner.network.addresses(id).unwrap_or_default());
         }
         // Without an address, or the file that is written last, it was never finished: it is to be made anew.
@@ -83,7 +82,7 @@ impl Runtime {
         Ok(())
     }
 
-    /// Drops what no sandbox of ours claims: network namespaces, shared memory, CNI attachments, pipes, root file
+    /// Drops what no sandbox of ours claims: namespaces, shared memory, CNI attachments, pipes, root file
     /// systems, and cgroups of pods below `cgroup_root`'s QoS groups. To be called while nothing is being made.
     pub async fn collect_garbage(&self, cgroup_root: &str) -> Result<(), Error> {
         let inner = &self.inner;
@@ -93,6 +92,11 @@ impl Runtime {
         for name in inner.namespaces.names()? {
             if !living.contains(&name) {
                 inner.namespaces.remove(&name)?;
+            }
+        }
+        for name in names_in(&self.pins_root()) {
+            if !living.contains(&name) {
+                pinning::unpin(&self.pins_root().join(name))?;
             }
         }
         for name in names_in(&inner.options.state_dir.join("shm")) {

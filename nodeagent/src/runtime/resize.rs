@@ -3,7 +3,7 @@
 use containerd_client::services::v1::UpdateTaskRequest;
 use prost_types::Any;
 
-use super::sandbox::oci_failure;
+use super::containerd::oci_failure;
 use super::shims::Need;
 use super::{Error, Resources, Runtime, oci};
 

@@ -1,7 +1,10 @@
-//! Shims that do not respond. One shim serves all containers of a sandbox.
+//! Shims that do not respond. A shim goes by the ID of the task that it was started for.
+//!
+//! The shim of a pause container serves all containers of its sandbox. Without one, each container has a shim of its own: a shared
+//! shim exits with its last task (`Shutdown` in containerd's `runc/task/service.go`), also while the next one is being created.
 //!
 //! No shim is polled until a call to it is slow, or it fails to report an exit that the kernel shows. A silent shim is reported.
-//! It is killed only if a container's start or end waits for it, because containerd then kills all containers of the pod.
+//! It is killed only if a container's start or end waits for it, because containerd then kills all of its containers.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
@@ -53,7 +56,7 @@ pub struct SilentShim {
 }
 
 pub struct Shims {
-    /// By sandbox: the shims that have been slow, or of whose tasks containerd has lost one.
+    /// The shims that have been slow, or of whose tasks containerd has lost one.
     distrusted: Mutex<HashMap<String, Polling>>,
     reports: broadcast::Sender<SilentShim>,
 }
@@ -73,14 +76,14 @@ impl Default for Shims {
 
 impl Shims {
     /// A shim that has a task of which containerd does not know never exits by itself.
-    pub fn distrust(&self, sandbox_id: &str) {
-        self.distrusted.lock().entry(sandbox_id.to_owned()).or_default();
+    pub fn distrust(&self, shim_id: &str) {
+        self.distrusted.lock().entry(shim_id.to_owned()).or_default();
     }
 
     /// Returns what the next poll is for, or ends the polling. `unmet` is what the last poll left open.
-    fn next_need(&self, sandbox_id: &str, unmet: Option<Need>) -> Option<Need> {
+    fn next_need(&self, shim_id: &str, unmet: Option<Need>) -> Option<Need> {
         let mut distrusted = self.distrusted.lock();
-        let polling = distrusted.get_mut(sandbox_id)?;
+        let polling = distrusted.get_mut(shim_id)?;
         let need = polling.new_need.take().max(unmet);
         polling.is_running = need.is_some();
         need
@@ -136,37 +139,47 @@ impl Runtime {
         });
     }
 
+    /// Returns the sandbox that has this ID, or a container with this ID.
+    fn sandbox_around(&self, id: &str) -> Option<Sandbox> {
+        self.inner.table.sandbox(&self.inner.table.row(id).map_or_else(|| id.to_owned(), |row| row.record.sandbox_id))
+    }
+
+    /// Returns the ID of the shim that serves a container or sandbox.
+    pub(super) fn shim_of(&self, id: &str) -> String {
+        self.sandbox_around(id).as_ref().map_or(id, |sandbox| sandbox.shim_group(id)).to_owned()
+    }
+
     /// Polls the shim of a container or sandbox until it has told the state of all its tasks.
     pub(super) fn poll_shim(&self, id: &str, need: Need) {
-        let sandbox_id = self.inner.table.row(id).map_or_else(|| id.to_owned(), |row| row.record.sandbox_id);
-        let Some(sandbox) = self.inner.table.sandbox(&sandbox_id) else { return };
+        let Some(sandbox) = self.sandbox_around(id) else { return };
+        let shim_id = self.shim_of(id);
         let mut distrusted = self.inner.shims.distrusted.lock();
-        let polling = distrusted.entry(sandbox_id).or_default();
+        let polling = distrusted.entry(shim_id.clone()).or_default();
         polling.new_need = polling.new_need.max(Some(need));
         if !std::mem::replace(&mut polling.is_running, true) {
-            tokio::spawn(poll(Arc::downgrade(&self.inner), sandbox));
+            tokio::spawn(poll(Arc::downgrade(&self.inner), sandbox, shim_id));
         }
     }
 
-    /// To be called when all tasks of the sandbox have ended.
-    pub(super) async fn kill_shim_if_distrusted(&self, sandbox_id: &str) {
-        let is_distrusted = self.inner.shims.distrusted.lock().remove(sandbox_id).is_some();
+    /// To be called when all tasks of the shim have ended.
+    pub(super) async fn kill_shim_if_distrusted(&self, shim_id: &str) {
+        let is_distrusted = self.inner.shims.distrusted.lock().remove(shim_id).is_some();
         if is_distrusted {
-            self.kill_shim(sandbox_id).await;
+            self.kill_shim(shim_id).await;
         }
     }
 
-    pub(super) async fn kill_shim(&self, sandbox_id: &str) {
+    pub(super) async fn kill_shim(&self, shim_id: &str) {
         // Or the exit of a container would restart it in a sandbox that is about to die.
-        self.sandbox_ended(sandbox_id);
-        let id = sandbox_id.to_owned();
-        match blocking_within(sandbox_id, FILE_SYSTEM_TIMEOUT, move || processes::shims_of(&id)).await.flatten() {
+        self.sandbox_ended(shim_id);
+        let id = shim_id.to_owned();
+        match blocking_within(shim_id, FILE_SYSTEM_TIMEOUT, move || processes::shims_of(&id)).await.flatten() {
             Ok(shims) => {
                 for shim in shims {
                     processes::signal(shim, SIGKILL);
                 }
             }
-            Err(error) => tracing::warn!(sandbox = sandbox_id, %error, "cannot find a shim"),
+            Err(error) => tracing::warn!(task = shim_id, %error, "cannot find a shim"),
         }
     }
 
@@ -177,7 +190,7 @@ impl Runtime {
     }
 }
 
-async fn poll(inner: Weak<Inner>, sandbox: Sandbox) {
+async fn poll(inner: Weak<Inner>, sandbox: Sandbox, shim_id: String) {
     let filter = ContainerFilter { sandbox_id: Some(sandbox.id.clone()), ..ContainerFilter::default() };
     let (mut unmet, mut silent_polls) = (None, 0);
     let mut ticks = tokio::time::interval(POLL_PERIOD);
@@ -185,14 +198,15 @@ async fn poll(inner: Weak<Inner>, sandbox: Sandbox) {
     loop {
         ticks.tick().await;
         let Some(runtime) = inner.upgrade().map(|inner| Runtime { inner }) else { return };
-        let need = runtime.inner.shims.next_need(&sandbox.id, unmet);
+        let need = runtime.inner.shims.next_need(&shim_id, unmet);
         let is_stalled = need.is_some() && silent_polls >= POLLS_UNTIL_CONDITION;
         runtime.damage().set_stalled((&sandbox.pod.namespace, &sandbox.pod.name), "the containerd shim", is_stalled);
         let Some(need) = need else { return };
-        let containers = runtime.inner.table.containers(&filter);
+        let mut containers = runtime.inner.table.containers(&filter);
+        containers.retain(|container| sandbox.shim_group(&container.id) == shim_id);
         let of_containers = join_all(containers.iter().map(|container| runtime.sync_container(&container.id)));
-        let (of_sandbox, of_containers) = tokio::join!(runtime.sync_sandbox(&sandbox.id), of_containers);
-        let synced = of_containers.into_iter().fold(of_sandbox, Result::and);
+        let (of_shim, of_containers) = tokio::join!(runtime.probe_shim(&shim_id), of_containers);
+        let synced = of_containers.into_iter().fold(of_shim, Result::and);
         unmet = synced.is_err().then_some(need);
         match synced {
             Ok(()) => silent_polls = 0,
@@ -207,14 +221,14 @@ async fn poll(inner: Weak<Inner>, sandbox: Sandbox) {
             Step::Wait => {}
             Step::Report => runtime.report_shim(
                 &sandbox,
-                "The pod's containerd shim does not respond, so no container or command can start in the pod",
+                "The pod's containerd shim does not respond, so no container or command can start under it",
             ),
             Step::Kill => {
                 runtime.report_shim(
                     &sandbox,
-                    "The pod's containerd shim did not respond, and is killed with the pod's containers",
+                    "The pod's containerd shim did not respond, and is killed with its containers",
                 );
-                runtime.kill_shim(&sandbox.id).await;
+                runtime.kill_shim(&shim_id).await;
                 silent_polls = 0;
             }
         }

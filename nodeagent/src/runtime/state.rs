@@ -35,14 +35,14 @@ pub struct Sandbox {
     pub id: String,
     pub pod: PodIdentity,
     pub attempt: u32,
-    /// The pause container runs.
+    /// Its namespaces are there, and containers can join them.
     pub ready: bool,
     pub created_at: SystemTime,
     /// First the one of the cluster's first family; empty for hostNetwork.
     pub ips: Vec<IpAddr>,
     /// Where the network namespace is bound; `None` for hostNetwork.
     pub netns: Option<PathBuf>,
-    /// Of the pause container; 0 when not running.
+    /// Of the pause container; 0 when none runs.
     pub pid: u32,
     pub cgroup_parent: String,
     pub annotations: BTreeMap<String, String>,
@@ -56,6 +56,15 @@ pub struct Sandbox {
     pub(crate) first_user: Option<u32>,
     pub(crate) share_process_namespace: bool,
     pub(crate) hostname: String,
+    /// Where its IPC and UTS namespaces are bound, if it has no pause container.
+    pub(crate) pins: Option<PathBuf>,
+}
+
+impl Sandbox {
+    /// Returns the ID of [the shim](super::shims) that serves one of its containers.
+    pub(super) fn shim_group<'a>(&'a self, container_id: &'a str) -> &'a str {
+        if self.pins.is_some() { container_id } else { &self.id }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -38,7 +38,7 @@ impl Runtime {
         }
         // A shim that responds and has missed the exit would never report it.
         if self.sync_container(id).await.is_ok() && !self.inner.table.require(id)?.ending {
-            self.kill_shim(&row.record.sandbox_id).await;
+            self.kill_shim(&self.shim_of(id)).await;
         }
         Err(Error::Oci(format!("container {id} is still there {KILL_LIMIT:?} after it was killed")))
     }

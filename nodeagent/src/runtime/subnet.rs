@@ -40,8 +40,8 @@ impl Runtime {
     pub(super) fn retire_misplaced(&self) {
         let subnets = self.inner.pod_subnets.lock().clone();
         let table = &self.inner.table;
-        let mut misplaced = table.sandboxes();
-        misplaced.retain(|sandbox| sandbox.ready && subnets.iter().any(|subnet| leads_out(&sandbox.ips, subnet)));
+        let misplaced = table
+            .sandboxes_where(|sandbox| sandbox.ready && subnets.iter().any(|subnet| leads_out(&sandbox.ips, subnet)));
         // Another network's plugins give out addresses as they like, and it may have been installed a moment ago.
         if misplaced.is_empty() || has_foreign_configuration(&self.inner.options.cni_conf_dir).unwrap_or(false) {
             return;

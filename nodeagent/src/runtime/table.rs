@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use tokio::sync::broadcast;
 
 use super::record::ContainerRecord;
-use super::{Container, ContainerFilter, Error, Event, Sandbox};
+use super::{Container, ContainerFilter, ContainerState, Error, Event, Sandbox};
 
 /// A receiver that is further behind than this is told to read everything again.
 const EVENT_BACKLOG: usize = 1024;
@@ -28,6 +28,15 @@ pub struct Row {
     pub record: ContainerRecord,
     /// Somebody is about to settle its end.
     pub ending: bool,
+    /// What is known to be deleted needs no further call to containerd.
+    pub is_task_deleted: bool,
+    pub is_snapshot_deleted: bool,
+}
+
+impl Row {
+    pub fn new(container: Container, record: ContainerRecord) -> Row {
+        Row { container, record, ending: false, is_task_deleted: false, is_snapshot_deleted: false }
+    }
 }
 
 impl Default for Table {
@@ -55,7 +64,11 @@ impl Table {
     }
 
     pub fn sandboxes(&self) -> Vec<Sandbox> {
-        self.rows.lock().sandboxes.values().cloned().collect()
+        self.sandboxes_where(|_| true)
+    }
+
+    pub fn sandboxes_where(&self, is_wanted: impl Fn(&Sandbox) -> bool) -> Vec<Sandbox> {
+        self.rows.lock().sandboxes.values().filter(|sandbox| is_wanted(sandbox)).cloned().collect()
     }
 
     pub fn put_sandbox(&self, sandbox: Sandbox) {
@@ -93,6 +106,14 @@ impl Table {
         found
     }
 
+    /// Returns the containers that have started and are not among `known`, from which it drops those that were removed.
+    pub fn newly_started(&self, known: &mut HashSet<String>) -> Vec<Row> {
+        let rows = self.rows.lock();
+        known.retain(|id| rows.containers.contains_key(id));
+        let is_new = |row: &&Row| row.container.state != ContainerState::Created && !known.contains(&row.container.id);
+        rows.containers.values().filter(is_new).cloned().collect()
+    }
+
     pub fn put(&self, row: Row) {
         self.rows.lock().containers.insert(row.container.id.clone(), row);
     }
@@ -113,6 +134,12 @@ impl Table {
         let row = rows.containers.get_mut(id)?;
         change(&mut row.container);
         Some(row.container.clone())
+    }
+
+    pub fn change_row(&self, id: &str, change: impl FnOnce(&mut Row)) {
+        if let Some(row) = self.rows.lock().containers.get_mut(id) {
+            change(row);
+        }
     }
 
     pub fn remove(&self, id: &str) {

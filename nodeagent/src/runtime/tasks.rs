@@ -1,20 +1,22 @@
-//! Compares the table with containerd's tasks. A task of which nothing is known counts as running.
+//! Compares the table with containerd's tasks, and deletes them. A task of which nothing is known counts as running.
 
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-use containerd_client::services::v1::{GetContainerRequest, GetRequest, StartRequest};
+use containerd_client::services::v1::{DeleteTaskRequest, GetContainerRequest, GetRequest, StartRequest, WaitRequest};
 use containerd_client::types::v1::Status;
 use tonic::Code;
 
 use super::containerd::{QUICK_TIMEOUT, missing_is_fine};
 use super::error::is_inconclusive;
-use super::shims::Silence;
+use super::shims::{Need, Silence};
 use super::table::Row;
-use super::{ContainerState, Exit, Runtime, events, logs, oci, processes};
+use super::{ContainerState, Error, Exit, Runtime, events, logs, oci, pinning, processes};
 
 /// How long a comparison waits for an end that it found to be recorded. That then goes on by itself.
 const SETTLE_WAIT: Duration = Duration::from_secs(10);
+/// How often the deletion of a containerd task is tried while the task is still exiting.
+const DELETE_ATTEMPTS: u32 = 5;
 
 enum TaskState {
     Created,
@@ -56,8 +58,22 @@ impl Runtime {
         }
     }
 
+    /// Asks a shim for the task that it was started for, whatever state that task's container is in.
+    pub(super) async fn probe_shim(&self, shim_id: &str) -> Result<(), Silence> {
+        if self.inner.table.sandbox(shim_id).is_some() {
+            return self.sync_sandbox(shim_id).await;
+        }
+        if let TaskState::Unknown(silence) = self.task_state(shim_id).await { Err(silence) } else { Ok(()) }
+    }
+
     pub(super) async fn sync_sandbox(&self, id: &str) -> Result<(), Silence> {
         let Some(sandbox) = self.inner.table.sandbox(id) else { return Ok(()) };
+        if let Some(pins) = &sandbox.pins {
+            if sandbox.ready && !pinning::is_pinned(pins, sandbox.netns.as_deref()) {
+                self.sandbox_ended(id);
+            }
+            return Ok(());
+        }
         let note_pid = |pid| {
             self.inner.table.change_sandbox(id, |sandbox| sandbox.pid = if sandbox.ready { pid } else { 0 });
         };
@@ -103,7 +119,7 @@ impl Runtime {
             TaskState::Created => {}
             // It may have run, and nobody can say how it ended.
             TaskState::Absent => {
-                self.inner.shims.distrust(&row.record.sandbox_id);
+                self.inner.shims.distrust(&self.shim_of(id));
                 self.count_as_running(&row, row.container.pid);
                 let exit = Exit {
                     started_at: log_began(&row.record.log_path),
@@ -147,6 +163,35 @@ impl Runtime {
             Err(status) => {
                 tracing::warn!(container = row.container.id, %status, "cannot start a container; killing it");
                 self.kill_remains(row).await;
+            }
+        }
+        Ok(())
+    }
+
+    /// Deletes a container's task, waiting for its exit if it still runs, and guards against a shim that hangs.
+    pub(super) async fn delete_task(&self, id: &str) -> Result<(), Error> {
+        if !self.inner.table.row(id).is_some_and(|row| row.is_task_deleted) {
+            self.through_shim(id, Need::Progress, self.delete_when_ended(id)).await?;
+            self.inner.table.change_row(id, |row| row.is_task_deleted = true);
+        }
+        self.kill_shim_if_distrusted(id).await;
+        Ok(())
+    }
+
+    /// Asks containerd to delete a task. If the task is still exiting, waits for that and tries again.
+    pub(super) async fn delete_when_ended(&self, id: &str) -> Result<(), Error> {
+        for attempt in 1.. {
+            let delete = DeleteTaskRequest { container_id: id.to_string() };
+            match self.inner.containerd.tasks().delete(delete).await {
+                // containerd responds with either code for a task that is still exiting.
+                Err(status)
+                    if attempt < DELETE_ATTEMPTS
+                        && matches!(status.code(), Code::FailedPrecondition | Code::Unknown) =>
+                {
+                    let wait = WaitRequest { container_id: id.to_string(), exec_id: String::new() };
+                    missing_is_fine(self.inner.containerd.tasks().wait(wait).await, "waiting for task")?;
+                }
+                outcome => return missing_is_fine(outcome, "removing task").map(|_| ()),
             }
         }
         Ok(())

@@ -24,8 +24,11 @@ const MAX_SOCKETS: usize = 4096;
 impl Inspection for NodeService {
     async fn listeners(&self, request: Request<ListenersRequest>) -> Result<Response<ListenersResponse>, Status> {
         let sandbox = self.inspected(&request.into_inner().pod_uid).await?;
+        let Some(pid) = self.context.runtime.process_in(&sandbox) else {
+            return Ok(Response::new(ListenersResponse::default()));
+        };
         let permit = self.quota.take(&sandbox.pod.namespace, Kind::Log)?;
-        let reading = tokio::task::spawn_blocking(move || (read(sandbox.pid), permit).0);
+        let reading = tokio::task::spawn_blocking(move || (read(pid), permit).0);
         let listeners = reading.await.map_err(|error| Status::internal(error.to_string()))??;
         Ok(Response::new(ListenersResponse { listeners }))
     }
@@ -34,10 +37,12 @@ impl Inspection for NodeService {
 impl NodeService {
     /// The node's own network is not the pod's to show, and a runtime with its own kernel keeps the pod's to itself.
     pub(super) async fn inspected(&self, uid: &str) -> Result<Sandbox, Status> {
-        let sandboxes = self.context.runtime.sandboxes().await.map_err(|error| Status::internal(error.to_string()))?;
-        let sandbox = sandboxes.into_iter().find(|it| {
-            it.pod.uid == uid && it.ready && !it.host_network && Handler::of_record(&it.runtime).shim == RUNC
-        });
+        let sandbox = self
+            .context
+            .runtime
+            .sandboxes_of_pod(uid)
+            .into_iter()
+            .find(|it| it.ready && !it.host_network && Handler::of_record(&it.runtime).shim == RUNC);
         sandbox.ok_or_else(|| Status::failed_precondition("the pod has no network namespace to inspect"))
     }
 }

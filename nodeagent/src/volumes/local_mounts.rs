@@ -12,7 +12,7 @@ use keelson_files::Volatile;
 use nix::mount::{MsFlags, mount};
 
 use super::directories::links_in;
-use super::tmpfs::unmount_below;
+use super::unmounting::unmount_below;
 use crate::machine::kubelet_directory::{self, is_same};
 use crate::untrusted::{await_response, blocking_within, if_found};
 

@@ -9,7 +9,6 @@ pub mod claimed;
 pub mod directories;
 mod empty_dir;
 mod host_path;
-pub mod kernel;
 pub(crate) mod local_mounts;
 pub mod mounts;
 mod nfs;
@@ -21,16 +20,17 @@ pub(crate) mod standbys;
 pub mod sub_paths;
 mod tmpfs;
 pub mod tokens;
+mod unmounting;
 
 use std::path::{Path, PathBuf};
 
-use k8s_openapi::api::core::v1::{PersistentVolume, Pod, Volume};
+use k8s_openapi::api::core::v1::{Container, PersistentVolume, Pod, Volume};
 
 use crate::environment::ConfigError;
 use crate::spec;
 use directories::Directories;
 
-pub use crate::machine::kubelet_directory;
+pub use crate::machine::{kernel, kubelet_directory};
 
 /// The subdirectory of a pod's `volumes` that has the symlinks to its PersistentVolumeClaim and CSI volumes.
 const CLAIMS: &str = "keelson.dev~claim";
@@ -108,6 +108,14 @@ fn in_memory(volume: &Volume) -> bool {
         || projections.any(|source| source.service_account_token.is_some() || source.secret.is_some())
 }
 
+/// Returns true if the container can write to a volume that outlives its pod and may lie on the node's own disk.
+pub(crate) fn writes_persistent_data(pod: &Pod, container: &Container) -> bool {
+    let mut persistent = (spec::spec(pod).volumes.iter().flatten())
+        .filter(|volume| volume.persistent_volume_claim.is_some() || volume.host_path.is_some());
+    let writable = container.volume_mounts.iter().flatten().filter(|mount| mount.read_only != Some(true));
+    persistent.any(|volume| writable.clone().any(|mount| mount.name == volume.name))
+}
+
 /// Sets up one volume. `files` is its content if the agent makes it ([`payload::Origin::files`]). Blocks.
 pub fn set_up(pod_directory: &Path, pod: &Pod, volume: &Volume, files: Option<payload::Files>) -> Result<(), Error> {
     let unsupported = || Error::Unsupported { volume: volume.name.clone() };
@@ -172,7 +180,7 @@ pub(crate) fn fs_group(pod: &Pod) -> Option<u32> {
 /// Unmounts everything below the pod's directory, so that the caller can safely remove the directory. Blocks.
 pub fn tear_down(pod_directory: &Path) -> std::io::Result<()> {
     local_mounts::release(pod_directory)?;
-    tmpfs::unmount_below(pod_directory)
+    unmounting::unmount_below(pod_directory)
 }
 
 /// An operation of the file system that failed, before it is known for which volume.

@@ -8,7 +8,7 @@ use std::path::Path;
 use k8s_openapi::api::core::v1::Container;
 use nix::mount::{MsFlags, mount};
 
-use super::tmpfs::unmount_below;
+use super::unmounting::unmount_below;
 use crate::runtime::{Mount, MountPropagation};
 use crate::untrusted::Handle;
 

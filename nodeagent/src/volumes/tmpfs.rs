@@ -1,13 +1,12 @@
-//! File systems in memory, and the mounts below a pod's directory.
+//! File systems in memory.
 
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use nix::mount::{MntFlags, MsFlags, mount, umount2};
+use nix::mount::{MsFlags, mount};
 
 use super::Failure;
-use crate::untrusted::{if_found, mount_point, mount_table};
 
 /// The mount options of a new tmpfs.
 #[derive(Clone, Copy, Debug, Default)]
@@ -50,24 +49,6 @@ pub(super) fn ensure_mount(path: &Path, kind: &str, options: &str) -> Result<(),
 pub fn is_mount_point(path: &Path) -> io::Result<bool> {
     let parent = path.parent().unwrap_or(path);
     Ok(std::fs::metadata(path)?.dev() != std::fs::metadata(parent)?.dev())
-}
-
-/// Unmounts everything below `directory`, the innermost first.
-pub fn unmount_below(directory: &Path) -> io::Result<()> {
-    // The kernel lists real paths, and what stayed mounted would be emptied with the directory.
-    let Some(directory) = &if_found(directory.canonicalize())? else { return Ok(()) };
-    let table = mount_table()?;
-    let mut points: Vec<PathBuf> =
-        table.lines().filter_map(mount_point).filter(|point| point.starts_with(directory)).collect();
-    points.sort_by_key(|point| std::cmp::Reverse(point.components().count()));
-    for point in points {
-        match umount2(&point, MntFlags::MNT_DETACH) {
-            // It is gone already.
-            Ok(()) | Err(nix::errno::Errno::EINVAL | nix::errno::Errno::ENOENT) => {}
-            Err(errno) => return Err(errno.into()),
-        }
-    }
-    Ok(())
 }
 
 #[cfg(test)]

@@ -9,7 +9,9 @@ use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use nodeagent::runtime::{Container, ContainerSpec, DnsConfig, Options, PodIdentity, Runtime, Sandbox, SandboxSpec};
+use nodeagent::runtime::{
+    Container, ContainerSpec, DnsConfig, Options, PodDetails, PodIdentity, Runtime, Sandbox, SandboxSpec,
+};
 use serde_json::json;
 use sha2::Digest;
 
@@ -225,6 +227,18 @@ pub fn shims(address: &str) -> Vec<i32> {
         }
     }
     found
+}
+
+/// What holds a sandbox's namespaces.
+#[derive(Clone, Copy, PartialEq)]
+pub enum Holder {
+    Mounts,
+    Pause,
+}
+
+pub async fn create_sandbox(runtime: &Runtime, spec: &SandboxSpec, holder: Holder) -> Sandbox {
+    let details = PodDetails { may_omit_pause: holder == Holder::Mounts, ..PodDetails::default() };
+    runtime.create_sandbox_with(spec, details).await.expect("sandbox")
 }
 
 pub fn container_spec(name: &str, script: &str) -> ContainerSpec {

@@ -10,6 +10,7 @@ use nix::unistd::Pid;
 use tokio::process::Command;
 use tokio::time::timeout;
 
+use super::mounts;
 use crate::cluster::{Cluster, Layout};
 
 const KILL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -26,6 +27,11 @@ pub async fn end_all(layout: &Layout, cluster: &Cluster, node: &str, grace: u32)
     kill_all(&group).await;
     let _ = timeout(FORGET_TIMEOUT, forget_tasks(&socket)).await;
     end_shims(&socket);
+    // A sandbox without a pause container counts as ready for as long as its namespaces are mounted.
+    let pins = layout.node_runtime(node).join("namespaces");
+    if let Err(error) = mounts::unmount(|table| table.within(&pins).collect()) {
+        keelson_cli::output::warn(format_args!("Pods keep their namespaces: {error}"));
+    }
 }
 
 /// Returns the processes that stay, because they wait in the kernel.

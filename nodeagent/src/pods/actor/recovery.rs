@@ -25,10 +25,9 @@ impl PodActor {
             self.memory.durable = durable;
         }
         let runtime = &self.factory.context.runtime;
-        let sandboxes = runtime.sandboxes().await?;
+        let own = runtime.sandboxes_of_pod(&uid);
         let filter = ContainerFilter { pod_uid: Some(uid.clone()), ..ContainerFilter::default() };
         let containers = runtime.containers(&filter).await?;
-        let own: Vec<_> = sandboxes.into_iter().filter(|sandbox| sandbox.pod.uid == uid).collect();
         self.seen.sandboxes = own.iter().map(Sandbox::from).collect();
         self.sandbox = own.into_iter().max_by_key(|sandbox| (sandbox.attempt, sandbox.ready));
         self.seen.containers = containers.iter().map(Container::from).collect();

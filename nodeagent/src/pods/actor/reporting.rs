@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
 use keelson_client::Patch;
 use tokio_util::task::AbortOnDropHandle;
@@ -14,9 +14,12 @@ use super::super::status_patch;
 use super::{PodActor, Task};
 use crate::events::Reason;
 use crate::spec;
+use crate::time::later;
 
 /// How long a container's status shows ErrImagePull before it changes to ImagePullBackOff.
 const PULL_ERROR_DISPLAY_TIME: Duration = Duration::from_secs(3);
+/// How long a status waits for the one that is about to supersede it. The kubelet takes as long to notice an exit.
+const COALESCING_TIME: SignedDuration = SignedDuration::from_secs(1);
 
 impl PodActor {
     /// Returns true if the API server has the current status and no patch is in flight.
@@ -60,12 +63,25 @@ impl PodActor {
         if silent || waiting || held || self.memory.is_running(&Operation::ReportStatus) {
             return;
         }
+        if self.is_about_to_change(has_ended) && *self.report_at.get_or_insert(later(now, COALESCING_TIME)) > now {
+            return;
+        }
+        self.report_at = None;
         let Some(uid) = spec::api_uid(&self.pod) else { return };
         let Some(patch) = status_patch::patch(uid, &self.reported, &self.wanted) else {
             self.reported = self.wanted.clone();
             return;
         };
         self.send_status(Patch::Strategic(patch), has_ended);
+    }
+
+    /// Returns true if a new pod still waits for its address, or an ended one for its sandbox to stop. The address itself never waits,
+    /// because other nodes' NetworkPolicies need it before the pod connects.
+    fn is_about_to_change(&self, has_ended: bool) -> bool {
+        let is_new = !has_ended && self.reported.start_time.is_none() && self.wanted.pod_ip.is_none();
+        // Its deletion raises the generation of an ended pod, and removes it from the API a moment later.
+        let is_vanishing = spec::has_ended(&self.pod) && self.pod.metadata.deletion_grace_period_seconds == Some(0);
+        is_new || is_vanishing || self.memory.is_running(&Operation::StopSandbox)
     }
 
     /// Computes the pod's current status into `wanted`, and updates the metrics of pod starts and container terminations.

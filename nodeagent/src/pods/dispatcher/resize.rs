@@ -54,12 +54,12 @@ impl Dispatcher {
         }
     }
 
-    /// Retries the resizes that were deferred for lack of resources, the pod with the highest priority first.
-    pub(super) async fn retry_deferred_resizes(&mut self) {
+    /// Retries the resizes that were deferred for lack of resources, the pod with the highest priority first. Returns true if there were any.
+    pub(super) async fn retry_deferred_resizes(&mut self) -> bool {
         let waits = |entry: &Entry| entry.pending.lock().as_ref().is_some_and(|reason| reason.reason == "Deferred");
         let waiting: Vec<&String> = self.entries.iter().filter(|(_, entry)| waits(entry)).map(|(uid, _)| uid).collect();
         if waiting.is_empty() {
-            return;
+            return false;
         }
         let is_waiting = |pod: &&Arc<Pod>| waiting.iter().any(|uid| *uid == spec::uid(pod));
         let mut pods: Vec<Arc<Pod>> = self.pods.store().values().filter(is_waiting).cloned().collect();
@@ -67,5 +67,6 @@ impl Dispatcher {
         for pod in pods {
             self.apply(pod).await;
         }
+        true
     }
 }

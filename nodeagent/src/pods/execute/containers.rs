@@ -62,7 +62,8 @@ impl Job {
             self.events.warning(name, "Failed", &format!("Error: {}", failure.message));
         })?;
         self.events.normal(name, "Created", "Container created");
-        match self.context.runtime.start_container_with(&made.id, redaction).await {
+        let (gate, pod) = (self.context.lease_gate.clone(), self.pod.clone());
+        match self.context.runtime.start_container_with(&made.id, redaction, move || gate.check(&pod)).await {
             Ok(started) => {
                 self.events.normal(name, "Started", "Container started");
                 Ok(Done::Container(started))
@@ -93,7 +94,9 @@ impl Job {
             // Otherwise a container that starts right after the agent would lack the variables with the API server's address.
             self.context.services.synced().await;
         }
-        let (given, extras) = self.devices_of(container).await.map_err(config_error)?;
+        let (given, mut extras) = self.devices_of(container).await.map_err(config_error)?;
+        // Few Jobs sync their results, and one that has succeeded does not run again after a power cut.
+        extras.syncs_at_exit = volumes::writes_persistent_data(&self.pod, container);
         let (job, described) = (self.clone(), container.clone());
         let describe = blocking(move || job.resolve_container(&described, attempt, given));
         let (spec, redaction) =

@@ -21,6 +21,7 @@ impl Job {
         self.release_devices().await?;
         runtime.damage().forget_pod((spec::namespace(&self.pod), spec::name(&self.pod)));
         self.context.tokens.forget(spec::uid(&self.pod));
+        self.context.lease_gate.guarded.lock().remove(spec::uid(&self.pod));
         Ok(runtime.remove_cgroup(&cgroup, &emptied)?)
     }
 
@@ -53,7 +54,7 @@ impl Job {
         for container in runtime.containers(&filter).await? {
             self.remove_container(&container.id).await?;
         }
-        for sandbox in runtime.sandboxes().await?.into_iter().filter(|sandbox| sandbox.pod.uid == uid) {
+        for sandbox in runtime.sandboxes_of_pod(uid) {
             self.remove_sandbox(sandbox.id).await?;
         }
         self.release_resources().await?;

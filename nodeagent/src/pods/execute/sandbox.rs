@@ -40,7 +40,11 @@ impl Job {
         let spec = SandboxSpec { handler, ..self.sandbox_spec(attempt) };
         self.check_host_ports(&spec).await.map_err(|error| self.report_sandbox_failure(error))?;
         let annotations = self.pod.metadata.annotations.clone().unwrap_or_default();
-        let details = PodDetails { annotations, containers: cgroups::of_containers(&self.pod) };
+        let details = PodDetails {
+            may_omit_pause: !self.context.pause_containers,
+            annotations,
+            containers: cgroups::of_containers(&self.pod),
+        };
         let made = throttled(&self.context.starts, self.context.runtime.create_sandbox_with(&spec, details)).await;
         let sandbox = made.map_err(|error| self.report_sandbox_failure(error))?;
         if !spec.host_network {

@@ -19,7 +19,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::table::Row;
-use super::{Container, ContainerFilter, ContainerState, Runtime, logs};
+use super::{Container, Runtime, logs};
 use crate::log_files::{self, Name};
 use crate::untrusted::{FILE_SYSTEM_TIMEOUT, blocking_within};
 use process::Logger;
@@ -64,14 +64,11 @@ impl Runtime {
 
     /// The containers that have started since the last call, each with its logger if that runs.
     async fn new_containers(&self, known: &mut HashSet<String>) -> io::Result<Vec<(Row, Found)>> {
-        let all = self.inner.table.containers(&ContainerFilter::default()).into_iter();
-        let started: HashSet<String> =
-            all.filter(|one| one.state != ContainerState::Created).map(|one| one.id).collect();
-        let new: Vec<Row> = started.difference(known).filter_map(|id| self.inner.table.row(id)).collect();
+        let new = self.inner.table.newly_started(known);
         let running = new.iter().filter(|row| row.container.is_running() && *process::HAS_PIDFD);
         let logs = running.map(|row| row.record.log_path.clone()).collect();
         let mut loggers = tokio::task::spawn_blocking(move || process::find(&logs)).await??;
-        *known = started;
+        known.extend(new.iter().map(|row| row.container.id.clone()));
         let with_logger = |row: Row| {
             let logger = row.container.is_running().then(|| loggers.remove(&row.record.log_path)).flatten();
             (row, logger)

@@ -37,36 +37,35 @@ const CONTAINER_TYPE_ANNOTATION: &str = "io.kubernetes.cri.container-type";
 /// Tells VM-based runtimes which sandbox a container belongs to.
 const SANDBOX_ID_ANNOTATION: &str = "io.kubernetes.cri.sandbox-id";
 
-/// The inputs for the OCI spec of a pause container.
+/// The inputs for the OCI spec of a sandbox.
 pub struct SandboxInput<'a> {
-    pub id: &'a str,
+    pub sandbox: &'a Sandbox,
     pub spec: &'a SandboxSpec,
-    pub netns: Option<&'a Path>,
-    /// The host ID that root maps to, if the pod has a user namespace.
-    pub first_user: Option<u32>,
-    pub image: &'a Unpacked,
+    /// The image of the pause container, if there is one.
+    pub image: Option<&'a Unpacked>,
     pub limits: &'a HostLimits,
 }
 
-/// Builds the OCI spec of a pod's pause container, which holds the pod's namespaces.
+/// Builds the OCI spec of a pod's pause container. A sandbox without one has it too, because tools find the pod's namespaces in it.
 pub fn sandbox(input: &SandboxInput<'_>) -> Result<Spec, Error> {
-    let spec = input.spec;
+    let (spec, sandbox) = (input.spec, input.sandbox);
+    let pin = |name: &str| sandbox.pins.as_ref().map(|pins| pins.join(name));
     let mut namespaces = vec![namespace(LinuxNamespaceType::Mount, None)?];
     if !spec.host_pid {
         namespaces.push(namespace(LinuxNamespaceType::Pid, None)?);
     }
     if !spec.host_ipc {
-        namespaces.push(namespace(LinuxNamespaceType::Ipc, None)?);
+        namespaces.push(namespace(LinuxNamespaceType::Ipc, pin("ipc").as_deref())?);
     }
     if !spec.host_network {
         // A pod on the node's network bears the node's name.
-        namespaces.push(namespace(LinuxNamespaceType::Uts, None)?);
+        namespaces.push(namespace(LinuxNamespaceType::Uts, pin("uts").as_deref())?);
         // The network namespace must belong to the pod's user namespace, if it has one, so the runtime creates both together.
-        let made = input.netns.filter(|_| input.first_user.is_none());
+        let made = sandbox.netns.as_deref().filter(|_| sandbox.first_user.is_none());
         namespaces.push(namespace(LinuxNamespaceType::Network, made)?);
     }
-    let linux = linux_with_namespaces(namespaces, input.first_user, None)?
-        .cgroups_path(cgroup_of(&spec.cgroup_parent, input.id))
+    let linux = linux_with_namespaces(namespaces, sandbox.first_user, None)?
+        .cgroups_path(cgroup_of(&spec.cgroup_parent, &sandbox.id))
         .resources(resources::sandbox()?)
         .sysctl(spec.sysctls.clone().into_iter().collect::<HashMap<_, _>>())
         .masked_paths(mounts::masked_paths())
@@ -74,7 +73,7 @@ pub fn sandbox(input: &SandboxInput<'_>) -> Result<Spec, Error> {
         .build()
         .map_err(invalid)?;
     let process = process::sandbox(input.image, input.limits)?;
-    let mut built = assemble_spec(linux, process, mounts::sandbox()?, true, ("sandbox", input.id))?;
+    let mut built = assemble_spec(linux, process, mounts::sandbox()?, true, (sandbox, &sandbox.id))?;
     if !spec.host_network {
         built.set_hostname(Some(spec.hostname.clone()));
     }
@@ -102,26 +101,13 @@ pub struct ContainerInput<'a> {
 /// Builds the OCI spec of a container, which joins the namespaces of its sandbox.
 pub fn container(input: &ContainerInput<'_>) -> Result<Spec, Error> {
     let (spec, sandbox) = (input.spec, input.sandbox);
-    let of_sandbox = |name: &str| PathBuf::from(format!("/proc/{}/ns/{name}", sandbox.pid));
-    let mut namespaces = vec![
-        namespace(LinuxNamespaceType::Mount, None)?,
-        namespace(LinuxNamespaceType::Ipc, Some(&of_sandbox("ipc")))?,
-        namespace(LinuxNamespaceType::Uts, Some(&of_sandbox("uts")))?,
-        namespace(LinuxNamespaceType::Network, Some(&of_sandbox("net")))?,
-    ];
-    if let Some(pid) = input.neighbour {
-        namespaces.push(namespace(LinuxNamespaceType::Pid, Some(Path::new(&format!("/proc/{pid}/ns/pid"))))?);
-    } else if sandbox.host_pid || sandbox.share_process_namespace {
-        namespaces.push(namespace(LinuxNamespaceType::Pid, Some(&of_sandbox("pid")))?);
-    } else {
-        namespaces.push(namespace(LinuxNamespaceType::Pid, None)?);
-    }
+    let mut namespaces = container_namespaces(sandbox, input.neighbour)?;
     if input.unified_cgroups && !spec.security.privileged {
         namespaces.push(namespace(LinuxNamespaceType::Cgroup, None)?);
     }
 
     let devices = devices::of_container(spec)?;
-    let mut linux = linux_with_namespaces(namespaces, sandbox.first_user, Some(&of_sandbox("user")))?
+    let mut linux = linux_with_namespaces(namespaces, sandbox.first_user, Some(&of_process(sandbox.pid, "user")))?
         .cgroups_path(cgroup_of(&sandbox.cgroup_parent, input.id))
         .resources(resources::container(&spec.resources, &devices, spec.security.privileged, input.memory)?)
         .devices(devices.iter().map(|device| device.node.clone()).collect::<Vec<_>>());
@@ -142,7 +128,31 @@ pub fn container(input: &ContainerInput<'_>) -> Result<Spec, Error> {
     }
     let linux = linux.build().map_err(invalid)?;
     let mounts = mounts::container(input)?;
-    assemble_spec(linux, process, mounts, spec.security.read_only_root_filesystem, ("container", &sandbox.id))
+    assemble_spec(linux, process, mounts, spec.security.read_only_root_filesystem, (sandbox, input.id))
+}
+
+/// Returns a container's namespaces, except those of users and cgroups. It inherits the node's for a kind that is not listed.
+fn container_namespaces(sandbox: &Sandbox, neighbour: Option<u32>) -> Result<Vec<LinuxNamespace>, Error> {
+    use LinuxNamespaceType::{Ipc, Mount, Network, Pid, Uts};
+    let [ipc, uts, net, pid] = match &sandbox.pins {
+        Some(pins) => [Some(pins.join("ipc")), Some(pins.join("uts")), sandbox.netns.clone(), None],
+        None => ["ipc", "uts", "net", "pid"].map(|name| Some(of_process(sandbox.pid, name))),
+    };
+    let mut namespaces = vec![namespace(Mount, None)?];
+    let mut joined = vec![(Ipc, ipc), (Uts, uts), (Network, net)];
+    match neighbour {
+        Some(neighbour) => joined.push((Pid, Some(of_process(neighbour, "pid")))),
+        None if sandbox.host_pid || sandbox.share_process_namespace => joined.push((Pid, pid)),
+        None => namespaces.push(namespace(Pid, None)?),
+    }
+    for (kind, path) in joined.into_iter().filter(|(_, path)| path.is_some()) {
+        namespaces.push(namespace(kind, path.as_deref())?);
+    }
+    Ok(namespaces)
+}
+
+fn of_process(pid: u32, namespace: &str) -> PathBuf {
+    format!("/proc/{pid}/ns/{namespace}").into()
 }
 
 /// Starts the spec's `linux` section with `namespaces`. If `first_user` is set, adds ID mappings from that host ID and a user
@@ -170,10 +180,14 @@ fn assemble_spec(
     process: oci_spec::runtime::Process,
     mounts: Vec<oci_spec::runtime::Mount>,
     read_only: bool,
-    (kind, sandbox_id): (&str, &str),
+    (sandbox, id): (&Sandbox, &str),
 ) -> Result<Spec, Error> {
-    let annotations =
-        [(SHIM_GROUP_ANNOTATION, sandbox_id), (CONTAINER_TYPE_ANNOTATION, kind), (SANDBOX_ID_ANNOTATION, sandbox_id)];
+    let kind = if id == sandbox.id { "sandbox" } else { "container" };
+    let annotations = [
+        (SHIM_GROUP_ANNOTATION, sandbox.shim_group(id)),
+        (CONTAINER_TYPE_ANNOTATION, kind),
+        (SANDBOX_ID_ANNOTATION, &sandbox.id),
+    ];
     let root = RootBuilder::default().path("rootfs").readonly(read_only).build().map_err(invalid)?;
     SpecBuilder::default()
         .version("1.0.2")

@@ -16,11 +16,11 @@ const SANDBOX_OOM_SCORE_ADJ: i64 = -998;
 const NOBODY: u32 = 65535;
 
 /// Builds the OCI process of the pause container, which runs without privileges.
-pub fn sandbox(image: &Unpacked, limits: &HostLimits) -> Result<Process, Error> {
+pub fn sandbox(image: Option<&Unpacked>, limits: &HostLimits) -> Result<Process, Error> {
     let nobody = Identity { uid: NOBODY, gid: NOBODY, ..Identity::default() };
     ProcessBuilder::default()
         .terminal(false)
-        .args(image.execution.entrypoint.clone())
+        .args(image.map(|image| image.execution.entrypoint.clone()).unwrap_or_default())
         .env(vec![DEFAULT_PATH.to_string()])
         .cwd("/")
         .user(user(&nobody)?)

@@ -36,6 +36,7 @@ fn sandbox_state() -> Sandbox {
         first_user: None,
         share_process_namespace: false,
         hostname: "web".into(),
+        pins: None,
     }
 }
 
@@ -133,11 +134,10 @@ fn mounts_of_the_pod_win_and_nest() {
 #[test]
 fn a_sandbox_holds_the_pods_namespaces() {
     let spec = SandboxSpec { hostname: "web".into(), cgroup_parent: "/k/p".into(), ..SandboxSpec::default() };
-    let netns = Path::new("/run/netns/x");
+    let state = Sandbox { netns: Some("/run/netns/x".into()), ..sandbox_state() };
     let (image, limits) = (image(), limits());
     let build = |spec: &SandboxSpec| {
-        let input =
-            SandboxInput { id: "sand", first_user: None, spec, netns: Some(netns), image: &image, limits: &limits };
+        let input = SandboxInput { sandbox: &state, spec, image: Some(&image), limits: &limits };
         serde_json::to_value(sandbox(&input).expect("a specification")).expect("JSON")
     };
     let own = build(&spec);

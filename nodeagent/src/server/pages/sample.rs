@@ -108,7 +108,10 @@ fn running(context: &Context, pods: &[Arc<Pod>], sandboxes: &[Sandbox], containe
         let running = all.entry((namespace, name, uid)).or_insert_with(|| Running {
             pod: container.pod.clone(),
             sandbox: sandbox.clone(),
-            interfaces: if sandbox.host_network { Vec::new() } else { interfaces_of(&sandbox.pid.to_string()) },
+            interfaces: match context.runtime.process_in(sandbox) {
+                Some(pid) if !sandbox.host_network => interfaces_of(&pid.to_string()),
+                _ => Vec::new(),
+            },
             containers: Vec::new(),
         });
         running.containers.push(Counted {

@@ -36,8 +36,9 @@ pub fn of_an_ended_pod(world: &mut World) -> Result<()> {
     let uid = kubectl.run("get pod job --output=jsonpath={.metadata.uid}")?;
     let root = world.cluster.root().display().to_string();
     let volumes = format!("{root}/var/lib/keelson/nodes/node-1/agent/pods/{uid}/volumes");
-    let list =
-        format!("grep -e {uid} -e '{root}.*/shm/' /proc/mounts; find /sys/fs/cgroup/ -name pod{uid}; ls -d {volumes}");
+    let list = format!(
+        "grep -e {uid} -e '{root}.*/shm/' -e '{root}.*/namespaces/' /proc/mounts; find /sys/fs/cgroup/ -name pod{uid}; ls -d {volumes}"
+    );
     until(0, "/", || output_of(&list))?;
 
     // An earlier release has left a Secret mounted.

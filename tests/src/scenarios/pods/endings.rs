@@ -2,17 +2,35 @@
 
 use serde_json::{Value, json};
 
-use super::{create, event, phase, shell, shows};
+use super::{create, event, idle, phase, shell, shows};
 use crate::harness::{Result, Scenario};
 use crate::scenarios::World;
 
-pub const SCENARIOS: [Scenario<World>; 3] = [
+pub const SCENARIOS: [Scenario<World>; 4] = [
+    Scenario::beside("pods-syncs", syncs),
     Scenario::beside("pods-endings", endings),
     Scenario::beside("pods-sidecars", sidecars),
     Scenario::beside("pods-restart-rules", restart_rules),
 ];
 
 const ENDED: &str = "/status/containerStatuses/0/state/terminated";
+
+/// The kernel syncs the disk under an overlay that it unmounts, unless that is volatile.
+fn syncs(world: &World) -> Result<()> {
+    let kubectl = world.namespace("syncs")?;
+    let data = json!({ "path": world.cluster.root().join("syncs"), "type": "DirectoryOrCreate" });
+    for (name, is_read_only) in [("reader", true), ("writer", false)] {
+        let mut spec = idle(world)?;
+        spec["volumes"] = json!([{ "name": "data", "hostPath": data }]);
+        spec["containers"][0]["volumeMounts"] =
+            json!([{ "name": "data", "mountPath": "/data", "readOnly": is_read_only }]);
+        create(&kubectl, name, spec)?;
+        phase(&kubectl, name, "Running")?;
+        let root = shell(&kubectl, name, "grep ' / overlay ' /proc/mounts")?;
+        assert_eq!(root.contains("volatile"), is_read_only, "{root}");
+    }
+    Ok(())
+}
 
 fn endings(world: &World) -> Result<()> {
     let kubectl = world.namespace("endings")?;

@@ -18,6 +18,11 @@ pub(crate) fn mounts_images() -> bool {
     is_at_least((5, 10))
 }
 
+/// Returns true if overlayfs has the mount option `volatile`.
+pub(crate) fn has_volatile_overlays() -> bool {
+    is_at_least((5, 10))
+}
+
 /// Returns true if all GIDs are mapped for the agent. In a user namespace, such as a rootless container's, only some are.
 pub fn has_all_groups() -> bool {
     let map = std::fs::read_to_string("/proc/self/gid_map");
