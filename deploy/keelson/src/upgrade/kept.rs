@@ -4,6 +4,7 @@
 //! made none, they are copied from the running processes. `programs/previous` is what `--back` runs.
 
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use keelson_cli::{Error, Result, say};
 use keelson_supervisor::backup::take;
@@ -144,7 +145,23 @@ pub fn go_back(layout: &Layout, cluster: &Cluster) -> Result<()> {
             previous(layout, BACKUP).display()
         )));
     }
+    check_flags(layout, cluster)?;
     [UNDER_WAY, RETURNED].iter().try_for_each(|file| files::write(&previous(layout, file), b"", 0o644))
+}
+
+/// The previous version checks the user's flags too, but only when the supervisor has already been stopped for it.
+fn check_flags(layout: &Layout, cluster: &Cluster) -> Result<()> {
+    for (process, flags) in &cluster.extra_flags {
+        let component = process.split('-').next().unwrap_or_default();
+        // An earlier release may lack the component.
+        let output = Command::new(previous(layout, component)).args(flags).arg("--help").current_dir("/").output();
+        if let Some(rejection) = output.ok().filter(|output| !output.status.success()) {
+            return Err(Error::new(format!("the previous {component} refuses its flags"))
+                .quoting(String::from_utf8_lossy(&rejection.stderr).lines().next().unwrap_or_default())
+                .hint("remove the setting, apply that with `keelson up`, and type the command again"));
+        }
+    }
+    Ok(())
 }
 
 /// Encryption at rest and the rotation of keys came with one release.
@@ -161,6 +178,21 @@ mod tests {
     use keelson_supervisor::cluster::Network;
 
     use super::*;
+
+    #[test]
+    fn a_flag_that_the_previous_version_lacks_stops_a_rollback_before_it_begins() -> Result<()> {
+        let root = tempfile::tempdir().expect("a directory");
+        let layout = Layout::new(root.path());
+        let mut cluster = Cluster::new(1, Network::Host, 1, 1, root.path().join("bin"));
+        files::write(&previous(&layout, FORMATS), formats(&layout, &cluster).as_bytes(), 0o644)?;
+        files::write(&previous(&layout, "nodeagent"), b"#!/bin/sh\ntest $1 = --old", 0o755)?;
+        for (flag, is_known) in [("--new", false), ("--old", true)] {
+            cluster.extra_flags.insert("nodeagent-node-1".to_owned(), vec![flag.to_owned()]);
+            assert_eq!(go_back(&layout, &cluster).is_ok(), is_known);
+            assert_eq!(returned_to(&layout).is_some(), is_known);
+        }
+        Ok(())
+    }
 
     #[tokio::test]
     async fn the_last_good_binaries_are_kept_until_the_format_changes() -> Result<()> {
