@@ -8,6 +8,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::client::Call;
+use crate::json::decode;
 use crate::{Client, DeleteOptions, Error, ListOptions, Patch, Resource, WatchOptions, WatchStream};
 
 /// A resource, in one namespace or in all. Cheap to clone.
@@ -49,10 +50,6 @@ struct ListMeta {
     resource_version: String,
     #[serde(default, rename = "continue")]
     continue_token: String,
-}
-
-fn decode<T: DeserializeOwned>(what: &'static str, body: &Bytes) -> Result<T, Error> {
-    serde_json::from_slice(body).map_err(|error| Error::Decode { what, message: error.to_string() })
 }
 
 fn encode<T: Serialize + ?Sized>(what: &'static str, object: &T) -> Result<Bytes, Error> {

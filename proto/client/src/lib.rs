@@ -16,6 +16,7 @@ mod error;
 pub mod events;
 mod failover;
 pub mod informer;
+mod json;
 mod key;
 mod kubeconfig;
 pub mod labels;

@@ -142,5 +142,5 @@ pub(crate) fn decode<K>(
 }
 
 pub(crate) fn object<T: DeserializeOwned>(json: &Bytes) -> Result<T, Error> {
-    serde_json::from_slice(json).map_err(|error| Error::Decode { what: "a watch event", message: error.to_string() })
+    crate::json::decode("a watch event", json)
 }

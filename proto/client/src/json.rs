@@ -1,0 +1,48 @@
+//! Decodes the API server's JSON into typed objects.
+
+use serde::de::DeserializeOwned;
+
+use crate::Error;
+
+const UNSET_TIME: &str = r#""lastTransitionTime":null"#;
+/// Go's zero time, which the API server takes for unset when it is written back.
+const ZERO_TIME: &str = r#""lastTransitionTime":"0001-01-01T00:00:00Z""#;
+
+/// `what` names the JSON in the error.
+pub(crate) fn decode<T: DeserializeOwned>(what: &'static str, json: &[u8]) -> Result<T, Error> {
+    serde_json::from_slice(json)
+        .or_else(|error| serde_json::from_slice(with_zero_times(json).ok_or(error)?.as_bytes()))
+        .map_err(|error| Error::Decode { what, message: error.to_string() })
+}
+
+/// A Service's condition is valid without a time, but k8s-openapi's `Condition` needs one. Returns `None` if no time is unset.
+///
+/// The server's JSON has no spaces between tokens. Quotes inside strings are escaped, so no string value changes.
+fn with_zero_times(json: &[u8]) -> Option<String> {
+    let text = str::from_utf8(json).ok()?;
+    text.contains(UNSET_TIME).then(|| text.replace(UNSET_TIME, ZERO_TIME))
+}
+
+#[cfg(test)]
+mod tests {
+    use k8s_openapi::api::core::v1::Service;
+    use keelson_objects::schema::{self, FieldValidation};
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn through_server(mut service: Value) -> Value {
+        let definition = schema::builtin().definition("io.k8s.api.core.v1.Service").expect("a built-in type");
+        schema::decode(&mut service, definition, FieldValidation::Strict).expect("a valid Service");
+        service
+    }
+
+    #[test]
+    fn a_condition_without_a_time_is_read_and_written_back_unchanged() {
+        let condition = json!({ "type": "Provisioned", "status": "True", "message": UNSET_TIME });
+        let served =
+            through_server(json!({ "apiVersion": "v1", "kind": "Service", "status": { "conditions": [condition] } }));
+        let service: Service = decode("an object", served.to_string().as_bytes()).expect("a Service");
+        assert_eq!(through_server(json!(service)), served);
+    }
+}
