@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use keelson_objects::meta;
 use keelson_objects::status::StatusError;
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::effects::{Effect, Type};
@@ -19,33 +20,34 @@ use crate::view::Sender;
 
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
-pub fn apply(world: &mut World, namespace: &str, objects: Vec<Value>) -> Result<(), StatusError> {
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct Apply {
+    /// Objects that name no namespace get this one.
+    namespace: String,
+    pub objects: Vec<Value>,
+    #[serde(default)]
+    server_side: bool,
+    #[serde(default)]
+    force_conflicts: bool,
+}
+
+pub fn apply(world: &mut World, mut options: Apply) -> Result<(), StatusError> {
     let (memory, mut writes) = (&world.view.memory, Vec::new());
-    for mut object in objects.into_iter().take_while(|_| memory.check().is_ok()) {
+    for mut object in std::mem::take(&mut options.objects).into_iter().take_while(|_| memory.check().is_ok()) {
         let Some(kind) = world.view.kind_of(&object) else {
-            let is_defined = world
-                .admission
-                .written
-                .values()
-                .any(|own| own.at(&["spec", "names"]).text("kind") == meta::kind(&object));
-            world.report(match is_defined {
-                true => {
-                    Effect::of(Type::Unforeseen, &object, "its CustomResourceDefinition is new, so it cannot be tried")
-                }
-                false => Effect::of(
-                    Type::Rejected,
-                    &object,
-                    format!("the cluster has no kind {} in {}", meta::kind(&object), meta::api_version(&object)),
-                ),
-            });
+            // kubectl looks up all kinds before its first write, so a CustomResourceDefinition in the same file comes too late.
+            let (kind, version) = (meta::kind(&object), meta::api_version(&object));
+            let message = format!("the cluster has no kind {kind} in {version}; a CRD needs an earlier apply");
+            world.report(Effect::of(Type::Rejected, &object, message));
             continue;
         };
         match meta::namespace(&object) {
             _ if !kind.namespaced() => drop(object.object("metadata").remove_field("namespace")),
-            "" => meta::set_text(&mut object, "namespace", namespace),
+            "" => meta::set_text(&mut object, "namespace", &options.namespace),
             _ => {}
         }
-        match one(world, &kind, &object) {
+        match one(world, &kind, &object, &options) {
             Ok(write) => writes.extend(write),
             Err(failure) => world.report(Effect::of(Type::Rejected, &object, &failure.status().message)),
         }
@@ -75,7 +77,7 @@ struct Write {
 }
 
 /// None: the object stays as it is.
-fn one(world: &mut World, kind: &Arc<Kind>, object: &Value) -> Result<Option<Write>, StatusError> {
+fn one(world: &mut World, kind: &Arc<Kind>, object: &Value, options: &Apply) -> Result<Option<Write>, StatusError> {
     let (view, this) = (world.view, Ref::of(object));
     if this.name.is_empty()
         || this.name.contains('/')
@@ -87,7 +89,7 @@ fn one(world: &mut World, kind: &Arc<Kind>, object: &Value) -> Result<Option<Wri
     let stored = view.stored(kind, &this.namespace, &this.name)?;
     let last: Option<Value> =
         stored.as_ref().and_then(|stored| serde_json::from_str(meta::annotation(stored, LAST_APPLIED)?).ok());
-    let (verb, name, content_type, body) = match (&stored, last) {
+    let (verb, name, content_type, body) = match (&stored, last.filter(|_| !options.server_side)) {
         (None, _) => (Verb::Create, "", "", object.clone()),
         (Some(stored), Some(last)) => {
             (Verb::Patch, this.name.as_str(), "application/merge-patch+json", three_way(&last, object, stored))
@@ -97,7 +99,7 @@ fn one(world: &mut World, kind: &Arc<Kind>, object: &Value) -> Result<Option<Wri
     let mut request = Request::own(verb, kind, &this.namespace, name);
     request.body = Body { bytes: body.to_string().into(), content_type: content_type.to_owned() };
     (request.options.field_manager, request.options.field_validation) = ("kubectl".to_owned(), "Strict".to_owned());
-    request.options.force = content_type == APPLY;
+    request.options.force = content_type == APPLY && (options.force_conflicts || !options.server_side);
     let mut result = view.dry_run(world.admission.assumed.clone(), Sender::Caller, request)?;
     if stored.as_ref().is_some_and(|stored| same(&essence(stored), &essence(&result))) {
         world.report(Effect::new(Type::Unchanged, this, ""));

@@ -1,12 +1,13 @@
 //! `plan delete`: as `kubectl delete`, with dependents collected in the background.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 use keelson_objects::meta;
 use keelson_objects::status::StatusError;
 use keelson_objects::storage::kept;
 use keelson_objects::storage::loss;
 use keelson_questions::controllers::Question;
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::effects::{Effect, Type};
@@ -32,60 +33,84 @@ const OWN_FINALIZERS: [&str; 7] = [
     "orphan",
 ];
 
-pub fn delete(world: &mut World, object: Value) -> Result<(), StatusError> {
-    let view = world.view;
-    if !is_admitted(world, &object) {
-        return Ok(());
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
+pub struct Delete {
+    group: String,
+    resource: String,
+    namespace: String,
+    name: String,
+    /// These objects are deleted by the same command. Only their four fields above are read.
+    pub others: Vec<Delete>,
+    orphan: bool,
+    ignore_not_found: bool,
+}
+
+/// All objects are marked as gone before any is reported, so that a pod which goes too holds no claim and is not replaced.
+pub fn delete(world: &mut World, options: Delete) -> Result<(), StatusError> {
+    let (view, mut deleted, mut refused) = (world.view, Vec::new(), Vec::new());
+    // By UID, this says why each object goes. An object that stays Terminating has None.
+    let (mut messages, mut named) = (HashMap::new(), Vec::new());
+    for Delete { group, resource, namespace, name, .. } in [&options].into_iter().chain(&options.others) {
+        let object = match world.subject((group, resource), namespace, name) {
+            Err(error) if options.ignore_not_found && error.is_not_found() => continue,
+            found => found?,
+        };
+        if messages.contains_key(meta::uid(&object)) || !is_admitted(world, &object) {
+            continue;
+        }
+        view.memory.take(&object, 2)?;
+        deleted.push(object.clone());
+        let (refused_before, with) = (refused.len(), Some(format!("with {}", Ref::of(&object))));
+        for content in contents(world, &object)? {
+            messages.entry(meta::uid(&content).to_owned()).or_insert(with.clone());
+            match world.rejection_of_deletion(Sender::Controller, &content) {
+                Some(why) => refused.push((content, why)),
+                None => deleted.push(content),
+            }
+        }
+        let hindrance = hindrance(view, &object, refused.len() > refused_before);
+        messages.insert(meta::uid(&object).to_owned(), hindrance.is_none().then(String::new));
+        hindrance.iter().for_each(|why| world.report(Effect::of(Type::StaysTerminating, &object, why)));
+        named.push(object);
     }
-    let mut deleted = vec![object.clone()];
-    let content = match group_and_kind(&object) {
-        ("", "Namespace") => everything(view, meta::name(&object)),
+    let Some(first) = named.first() else { return Ok(()) };
+    if !options.orphan {
+        deleted.extend(collected(world, &named, &deleted, &mut refused)?);
+    }
+    report_rejections(world, first, refused);
+    deleted.retain(|object| world.gone.insert(meta::uid(object).to_owned()));
+    named.iter().filter(|object| meta::kind(object) != "Pod").for_each(|object| tell_owner(world, object));
+    for object in &deleted {
+        let message = messages.get(meta::uid(object)).map_or(Some("by the garbage collector"), Option::as_deref);
+        message.into_iter().for_each(|message| remove(world, object, message));
+    }
+    webhooks::report_losses(world);
+    Ok(())
+}
+
+/// Returns what a controller deletes with the object, although it has no ownerReference to it.
+fn contents(world: &mut World, object: &Value) -> Result<Vec<Value>, StatusError> {
+    let view = world.view;
+    let content = match group_and_kind(object) {
+        ("", "Node") => return nodes::residents(world, object).inspect(|_| nodes::report_losses(world, object)),
+        ("", "Namespace") => everything(view, meta::name(object)),
         ("apiextensions.k8s.io", "CustomResourceDefinition") => {
             view.sealed((object.sub("spec").text("group"), object.at(&["spec", "names"]).text("plural")), "")
         }
         _ => Vec::new(),
     };
-    deleted
-        .extend(view.memory.keep(within_limit(&content)?.iter().filter_map(|sealed| view.open(sealed)).map(abridged)));
-    if meta::kind(&object) == "Node" {
-        deleted.extend(nodes::residents(world, &object)?);
-        nodes::report_losses(world, &object);
-    }
-    let scope = if meta::kind(&object) == "Namespace" { meta::name(&object) } else { meta::namespace(&object) };
-    let mut refused: Vec<(Value, String)> = Vec::new();
-    for content in deleted.split_off(1) {
-        match world.rejection_of_deletion(Sender::Controller, &content) {
-            Some(why) => refused.push((content, why)),
-            None => deleted.push(content),
-        }
-    }
-    let hindrance = hindrance(view, &object, !refused.is_empty());
-    let first_collected = deleted.len();
-    deleted.extend(collected(world, scope, &deleted, &mut refused)?);
-    report_rejections(world, &object, refused);
-    hindrance.iter().for_each(|why| world.report(Effect::of(Type::StaysTerminating, &object, why)));
-    world.gone.extend(deleted.iter().map(|object| meta::uid(object).to_owned()));
-    if let Some(tracked) = (meta::kind(&object) == "ReplicaSet").then(|| world.track_owner_of(&object)).flatten() {
-        tracked.workload.parts.retain(|set| meta::uid(set) != meta::uid(&object));
-    } else if let Some(owner) = meta::controller(&object).filter(|_| meta::kind(&object) != "Pod") {
+    Ok(view.memory.keep(within_limit(&content)?.iter().filter_map(|sealed| view.open(sealed)).map(abridged)))
+}
+
+fn tell_owner(world: &mut World, object: &Value) {
+    if let Some(tracked) = (meta::kind(object) == "ReplicaSet").then(|| world.track_owner_of(object)).flatten() {
+        tracked.workload.parts.retain(|set| meta::uid(set) != meta::uid(object));
+    } else if let Some(owner) = meta::controller(object).filter(|owner| !world.gone.contains(owner.text("uid"))) {
         let owner = Ref::new(owner.text("kind"), "", owner.text("name"));
-        world.report(Effect::of(
-            Type::Unforeseen,
-            &object,
-            format!("whether the controller of {owner} creates it again"),
-        ));
+        let message = format!("whether the controller of {owner} creates it again");
+        world.report(Effect::of(Type::Unforeseen, object, message));
     }
-    for (index, one) in deleted.iter().enumerate() {
-        let message = match index {
-            0 if hindrance.is_some() => continue,
-            0 => String::new(),
-            _ if index < first_collected => format!("with {}", Ref::of(&object)),
-            _ => "by the garbage collector".to_owned(),
-        };
-        remove(world, one, &message);
-    }
-    webhooks::report_losses(world);
-    Ok(())
 }
 
 /// Who may only read still learns what a deletion would take along.
@@ -94,11 +119,8 @@ fn is_admitted(world: &mut World, object: &Value) -> bool {
     let access =
         RequestInfo { verb: "delete", ..RequestInfo::get(&kind.group, &kind.resource, &this.namespace, &this.name) };
     if world.view.require(access).is_err() {
-        world.report(Effect::new(
-            Type::Unforeseen,
-            this,
-            "whether admission lets it be deleted, since you may not delete it",
-        ));
+        let message = "whether admission lets it be deleted, since you may not delete it";
+        world.report(Effect::new(Type::Unforeseen, this, message));
         return true;
     }
     let Some(why) = world.rejection_of_deletion(Sender::Caller, object) else { return true };
@@ -166,13 +188,15 @@ fn everything(view: &View, namespace: &str) -> Vec<Sealed> {
 /// added to `refused`, and keeps its own dependents.
 fn collected(
     world: &mut World,
-    namespace: &str,
+    named: &[Value],
     deleted: &[Value],
     refused: &mut Vec<(Value, String)>,
 ) -> Result<Vec<Value>, StatusError> {
     let view = world.view;
     let uids = |objects: &[Value]| objects.iter().map(|object| meta::uid(object).to_owned()).collect::<Vec<_>>();
-    let mut others = everything(view, namespace);
+    let scopes =
+        named.iter().map(|it| if meta::kind(it) == "Namespace" { meta::name(it) } else { meta::namespace(it) });
+    let mut others = Vec::from_iter(BTreeSet::from_iter(scopes).into_iter().flat_map(|scope| everything(view, scope)));
     others.retain(Sealed::has_owners);
     let (mut known, mut candidates): (HashSet<String>, Vec<Value>) = (HashSet::from_iter(uids(deleted)), Vec::new());
     loop {
@@ -257,11 +281,8 @@ fn remove(world: &mut World, object: &Value, message: &str) {
         | ("node.k8s.io", "RuntimeClass") => {
             let users = world.users(object, |pod| pods::needs(pod, object));
             if !users.is_empty() {
-                world.report(Effect::of(
-                    Type::Warning,
-                    object,
-                    format!("{} cannot start again without it", listed(users)),
-                ));
+                let message = format!("{} cannot start again without it", listed(users));
+                world.report(Effect::of(Type::Warning, object, message));
             }
         }
         ("networking.k8s.io", "Ingress") | ("gateway.networking.k8s.io", "Gateway" | "ListenerSet") => {
@@ -279,11 +300,8 @@ fn remove(world: &mut World, object: &Value, message: &str) {
     }
     let foreign = listed(meta::finalizers(object).filter(|finalizer| !OWN_FINALIZERS.contains(finalizer)));
     if !foreign.is_empty() {
-        world.report(Effect::of(
-            Type::Unforeseen,
-            object,
-            format!("it stays Terminating until a controller removes its finalizer {foreign}"),
-        ));
+        let message = format!("it stays Terminating until a controller removes its finalizer {foreign}");
+        world.report(Effect::of(Type::Unforeseen, object, message));
     }
 }
 

@@ -22,7 +22,6 @@ use bytes::Bytes;
 use keelson_objects::schema::{Limits, parse_json};
 use keelson_objects::status::StatusError;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 use tokio::runtime::Handle;
 
 use super::Explain;
@@ -31,32 +30,15 @@ use crate::caller::Caller;
 use effects::Effect;
 use world::World;
 
-const MAX_APPLIED: usize = 1000;
+const MAX_OBJECTS: usize = 1000;
 
 #[derive(Deserialize)]
 #[serde(tag = "action", rename_all = "lowercase", deny_unknown_fields)]
 enum Action {
-    Drain {
-        node: String,
-        #[serde(default)]
-        surge: bool,
-    },
-    Lose {
-        node: String,
-    },
-    Delete {
-        #[serde(default)]
-        group: String,
-        resource: String,
-        #[serde(default)]
-        namespace: String,
-        name: String,
-    },
-    Apply {
-        /// For objects that name none.
-        namespace: String,
-        objects: Vec<Value>,
-    },
+    Drain(nodes::Drain),
+    Lose { node: String },
+    Delete(delete::Delete),
+    Apply(apply::Apply),
 }
 
 #[derive(Serialize)]
@@ -72,14 +54,13 @@ pub async fn plan(caller: Caller, explain: &Explain, runtime: &Handle, body: Byt
     static TURNS: Turns = Turns::new(1);
     let turn = TURNS.take(&caller.user).await;
     view::run(turn, (caller, explain.advisers.clone(), runtime.clone()), move |view| {
-        let action = read(view, &body)?;
-        let subject = subject(view, &action)?;
         let mut world = World::new(view);
-        match action {
-            Action::Drain { surge, .. } => nodes::drain(&mut world, subject, surge)?,
-            Action::Lose { .. } => nodes::lose(&mut world, subject)?,
-            Action::Delete { .. } => delete::delete(&mut world, subject)?,
-            Action::Apply { namespace, objects } => apply::apply(&mut world, &namespace, objects)?,
+        match read(view, &body)? {
+            Action::Drain(options) => nodes::drain(&mut world, options)?,
+            Action::Lose { node } => nodes::lose(&mut world, &node)?,
+            Action::Delete(options) if options.others.len() < MAX_OBJECTS => delete::delete(&mut world, options)?,
+            Action::Apply(options) if options.objects.len() <= MAX_OBJECTS => apply::apply(&mut world, options)?,
+            _ => return Err(StatusError::bad_request(format!("a plan takes at most {MAX_OBJECTS} objects"))),
         }
         world.settle()?;
         world.report_waiting_rollouts()?;
@@ -96,18 +77,4 @@ fn read(view: &View, body: &[u8]) -> Result<Action, StatusError> {
     let parsed = parse_json(body, &limits).map_err(|error| no_plan(&error))?.value;
     view.memory.take(&parsed, 1)?;
     serde_json::from_value(parsed).map_err(|error| no_plan(&error))
-}
-
-/// The object that the action names, if it names one.
-fn subject(view: &View, action: &Action) -> Result<Value, StatusError> {
-    let (group, resource, namespace, name) = match action {
-        Action::Drain { node, .. } | Action::Lose { node } => ("", "nodes", "", node),
-        Action::Delete { group, resource, namespace, name } => (&**group, &**resource, &**namespace, name),
-        Action::Apply { objects, .. } if objects.len() > MAX_APPLIED => {
-            return Err(StatusError::bad_request(format!("a plan takes at most {MAX_APPLIED} objects")));
-        }
-        Action::Apply { .. } => return Ok(Value::Null),
-    };
-    let kind = view.kind((group, resource))?;
-    view.stored(&kind, namespace, name)?.ok_or_else(|| StatusError::not_found(&kind.as_group_resource(), name))
 }

@@ -2,10 +2,12 @@
 
 use std::collections::{HashMap, HashSet};
 
+use keelson_objects::selector::label;
 use keelson_objects::status::StatusError;
 use keelson_objects::storage::moves;
 use keelson_objects::{fencing, meta};
 use keelson_questions::controllers::Question;
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::effects::{Effect, Type};
@@ -34,9 +36,22 @@ pub fn belongs_to_node(pod: &Value) -> bool {
     meta::controller(pod).is_some_and(|owner| matches!(owner.text("kind"), "DaemonSet" | "Node"))
 }
 
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct Drain {
+    node: String,
+    #[serde(default)]
+    surge: bool,
+    #[serde(default)]
+    pod_selector: String,
+}
+
 /// As `kubectl drain --ignore-daemonsets`, which repeats evictions until they succeed.
-pub fn drain(world: &mut World, mut node: Value, surges: bool) -> Result<(), StatusError> {
-    let (own, mut waiting): (Vec<_>, Vec<_>) = residents(world, &node)?.into_iter().partition(belongs_to_node);
+pub fn drain(world: &mut World, Drain { node, surge: surges, pod_selector }: Drain) -> Result<(), StatusError> {
+    let selector = label::parse(&pod_selector).map_err(|error| StatusError::bad_request(error.to_string()))?;
+    let mut node = world.subject(NODES, "", &node)?;
+    let selected = residents(world, &node)?.into_iter().filter(|pod| selector.matches(pod));
+    let (own, mut waiting): (Vec<_>, Vec<_>) = selected.partition(belongs_to_node);
     if let Err(rejection) = cordon(world, &node) {
         world.report(Effect::of(Type::Rejected, &node, format!("it is not cordoned: {}", rejection.status().message)));
         return Ok(());
@@ -116,11 +131,8 @@ fn admitted_evictions(world: &mut World, node: &Value, mut pods: Vec<Value>) -> 
         rejection.map(|why| world.report_pod(Type::Rejected, pod, node_of(pod), why)).is_none()
     });
     if !is_complete {
-        world.report(Effect::of(
-            Type::Unforeseen,
-            node,
-            "whether admission lets its pods be evicted, since you may not evict them",
-        ));
+        let message = "whether admission lets its pods be evicted, since you may not evict them";
+        world.report(Effect::of(Type::Unforeseen, node, message));
     }
     pods
 }
@@ -129,12 +141,8 @@ fn admitted_evictions(world: &mut World, node: &Value, mut pods: Vec<Value>) -> 
 pub fn report_unconfirmed(world: &mut World, pod: &Value) {
     let is_silent = |node: Value| condition(&node, "Ready").is_some_and(|ready| ready.text("status") == "Unknown");
     if !has_ended(pod) && world.outline(NODES, &Ref::new("Node", "", node_of(pod))).is_some_and(is_silent) {
-        world.report_pod(
-            Type::StaysTerminating,
-            pod,
-            "",
-            "its node does not respond, and cannot confirm that it has stopped",
-        );
+        let message = "its node does not respond, and cannot confirm that it has stopped";
+        world.report_pod(Type::StaysTerminating, pod, "", message);
     }
 }
 
@@ -174,20 +182,16 @@ fn replace_first(world: &mut World, pods: Vec<Value>, is_requested: bool) -> Res
 }
 
 fn report_scratch(world: &mut World, pod: &Value) {
-    let volumes = listed(
-        pod.sub("spec")
-            .items("volumes")
-            .iter()
-            .filter(|volume| volume.present("emptyDir"))
-            .map(|volume| volume.text("name")),
-    );
+    let empty_dirs = pod.sub("spec").items("volumes").iter().filter(|volume| volume.present("emptyDir"));
+    let volumes = listed(empty_dirs.map(|volume| volume.text("name")));
     if !volumes.is_empty() {
         world.report_pod(Type::DataLost, pod, "", format!("its emptyDir {volumes}"));
     }
 }
 
 /// The node stops reporting, and does not come back.
-pub fn lose(world: &mut World, mut node: Value) -> Result<(), StatusError> {
+pub fn lose(world: &mut World, name: &str) -> Result<(), StatusError> {
+    let mut node = world.subject(NODES, "", name)?;
     let (own, pods): (Vec<_>, Vec<_>) = residents(world, &node)?.into_iter().partition(belongs_to_node);
     own.iter().for_each(|pod| world.report_pod(Type::Stays, pod, node_of(pod), "it belongs to the node, and is down"));
     report_losses(world, &node);
@@ -197,12 +201,8 @@ pub fn lose(world: &mut World, mut node: Value) -> Result<(), StatusError> {
         );
         world.report(Effect::of(Type::ControlPlaneLost, &node, message));
         for pod in &pods {
-            world.report_pod(
-                Type::NotReplaced,
-                pod,
-                node_of(pod),
-                "it is down, and no control plane is left to replace it",
-            );
+            let message = "it is down, and no control plane is left to replace it";
+            world.report_pod(Type::NotReplaced, pod, node_of(pod), message);
             report_scratch(world, pod);
         }
         return Ok(());
@@ -224,14 +224,9 @@ pub fn lose(world: &mut World, mut node: Value) -> Result<(), StatusError> {
                 report_scratch(world, pod);
             }
             Some(seconds) => {
-                world.end_pod(
-                    pod,
-                    End::Lost,
-                    &format!(
-                        "it is down at once, and given up {} after the node is found unreachable",
-                        duration(seconds)
-                    ),
-                );
+                let delay = duration(seconds);
+                let message = format!("it is down at once, and given up {delay} after the node is found unreachable");
+                world.end_pod(pod, End::Lost, &message);
                 report_scratch(world, pod);
             }
             None => world.report_pod(Type::NotReplaced, pod, node_of(pod), "it tolerates an unreachable node for ever"),

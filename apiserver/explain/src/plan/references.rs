@@ -32,11 +32,8 @@ pub fn check(world: &mut World, object: &Value) {
         }
         ("batch", "CronJob") => cron_job(world, object),
         ("admissionregistration.k8s.io", "ValidatingWebhookConfiguration" | "MutatingWebhookConfiguration") => {
-            world.report(Effect::of(
-                Type::Unforeseen,
-                object,
-                "what its webhooks say about later objects and new pods",
-            ));
+            let message = "what its webhooks say about later objects and new pods";
+            world.report(Effect::of(Type::Unforeseen, object, message));
         }
         _ => {}
     }

@@ -24,7 +24,7 @@ use super::workloads::{Tracked, owner_of};
 use crate::advisers::Adviser;
 use crate::budgets::Budgets;
 use crate::fields::{Fields, FieldsMut};
-use crate::objects::{NODES, PODS, Ref, group_and_kind, has_ended, is_ready, node_of};
+use crate::objects::{NODES, PODS, Ref, Resource, group_and_kind, has_ended, is_ready, node_of};
 use crate::view::{Sender, View};
 pub use claims::Provision;
 
@@ -113,6 +113,12 @@ impl<'a> World<'a> {
         }
     }
 
+    /// Reads an object that the action names, with the caller's rights.
+    pub fn subject(&self, resource: Resource, namespace: &str, name: &str) -> Result<Value, StatusError> {
+        let kind = self.view.kind(resource)?;
+        self.view.stored(&kind, namespace, name)?.ok_or_else(|| StatusError::not_found(&kind.as_group_resource(), name))
+    }
+
     /// Who calls this has made sure that the caller may know.
     pub fn report(&mut self, effect: Effect) {
         self.effects.push(effect);
@@ -173,12 +179,8 @@ impl<'a> World<'a> {
             }
             return;
         }
-        self.report_pod(
-            if end == End::Preempted { Type::PodPreempted } else { Type::PodEnds },
-            pod,
-            node_of(pod),
-            message,
-        );
+        let r#type = if end == End::Preempted { Type::PodPreempted } else { Type::PodEnds };
+        self.report_pod(r#type, pod, node_of(pod), message);
         let now = time::seconds(self.view.now);
         let Some(tracked) = self.track_owner_of(pod) else { return self.has_no_workload(pod, end) };
         tracked.preempted += usize::from(end == End::Preempted);
@@ -202,17 +204,9 @@ impl<'a> World<'a> {
     fn has_no_workload(&mut self, pod: &Value, end: End) {
         match meta::controller(pod) {
             _ if has_ended(pod) => {}
-            None if end == End::Evicted => self.report_pod(
-                Type::NotReplaced,
-                pod,
-                "",
-                "it has no controller, so a drain needs --force, and it is gone for good",
-            ),
-            None if end == End::Lost => {
-                self.report_pod(Type::NotReplaced, pod, "", "it has no controller, so it is gone for good")
-            }
-            None if end == End::Preempted => {
-                self.report_pod(Type::Warning, pod, "", "it has no controller, so it is gone for good")
+            None if end != End::Deleted => {
+                let r#type = if end == End::Preempted { Type::Warning } else { Type::NotReplaced };
+                self.report_pod(r#type, pod, "", "it has no controller, so it is gone for good")
             }
             Some(owner) if !self.gone.contains(owner.text("uid")) => {
                 let owner = Ref::new(owner.text("kind"), "", owner.text("name"));

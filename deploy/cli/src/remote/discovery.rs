@@ -1,5 +1,7 @@
 //! From KIND/NAME as people type it to a resource of the API, by the server's discovery.
 
+use std::collections::HashSet;
+
 use reqwest::Method;
 use reqwest::header::{ACCEPT, HeaderMap, HeaderValue};
 use serde_json::Value;
@@ -22,6 +24,8 @@ pub struct Resource {
     pub(crate) can_be_listed: bool,
     /// All that it may be called, in lower case.
     names: Vec<String>,
+    /// Such as `all`.
+    categories: Vec<String>,
 }
 
 /// One object, which need not exist.
@@ -33,6 +37,11 @@ pub struct Target {
 }
 
 impl Target {
+    pub(crate) fn new(resource: &Resource, namespace: &str, name: &str) -> Target {
+        let namespace = if resource.is_namespaced { namespace } else { "" };
+        Target { resource: resource.clone(), namespace: namespace.to_owned(), name: name.to_owned() }
+    }
+
     /// As the routes below `/keelson/v1/` take it.
     pub fn query(&self) -> Vec<(&str, &str)> {
         let Resource { group, resource, .. } = &self.resource;
@@ -61,12 +70,22 @@ impl Remote {
     /// KIND/NAME, where KIND is what kubectl takes: `deploy`, `Deployment`, `deployments.apps`, `deployment.v1.apps`.
     pub async fn resolve(&self, object: &str) -> Result<Target> {
         let (kind, name) = split_object(object)?;
-        let resource = find(&self.resources().await?, kind).cloned().ok_or_else(|| {
-            Error::new(format!("the cluster has no kind {kind:?}")).hint("`kubectl api-resources` lists its kinds")
-        })?;
-        let namespace = if resource.is_namespaced { self.namespace.clone() } else { String::new() };
-        Ok(Target { resource, namespace, name: name.to_owned() })
+        Ok(Target::new(resource_named(&self.resources().await?, kind)?, &self.namespace, name))
     }
+}
+
+/// Returns the resources of a category such as `all`, each in its preferred version, or else the one of that name.
+pub(crate) fn resources_named<'a>(resources: &'a [Resource], name: &str) -> Result<Vec<&'a Resource>> {
+    let mut seen = HashSet::new();
+    let members = resources.iter().filter(|it| it.categories.iter().any(|category| category == name));
+    let members = Vec::from_iter(members.filter(|it| seen.insert((&it.group, &it.resource))));
+    if members.is_empty() { Ok(vec![resource_named(resources, name)?]) } else { Ok(members) }
+}
+
+fn resource_named<'a>(resources: &'a [Resource], kind: &str) -> Result<&'a Resource> {
+    find(resources, kind).ok_or_else(|| {
+        Error::new(format!("the cluster has no kind {kind:?}")).hint("`kubectl api-resources` lists its kinds")
+    })
 }
 
 fn listed(document: &Value) -> Vec<Resource> {
@@ -89,6 +108,7 @@ fn listed(document: &Value) -> Vec<Resource> {
                     is_namespaced: resource["scope"] == "Namespaced",
                     can_be_listed: items(resource, "verbs").any(|verb| verb == "list"),
                     names: names.map(|name| text(name).to_lowercase()).collect(),
+                    categories: items(resource, "categories").map(text).collect(),
                 });
             }
         }
@@ -116,7 +136,7 @@ mod tests {
     fn a_kind_is_found_by_every_name_that_kubectl_takes() {
         let group = |name: &str, plural: &str, kind: &str, short: &str| {
             let resource = json!({ "resource": plural, "singularResource": kind.to_lowercase(), "shortNames": [short],
-                                   "responseKind": { "kind": kind }, "scope": "Namespaced" });
+                                   "responseKind": { "kind": kind }, "scope": "Namespaced", "categories": ["all"] });
             json!({ "metadata": { "name": name }, "versions": [{ "version": "v1", "resources": [resource] }] })
         };
         let groups =
@@ -130,5 +150,6 @@ mod tests {
             assert_eq!(group_of(kind), Some("serving.knative.dev"), "{kind}");
         }
         assert_eq!(group_of("service.apps"), None);
+        assert_eq!(["all", "svc"].map(|name| resources_named(&resources, name).unwrap().len()), [2, 1]);
     }
 }

@@ -20,7 +20,7 @@ use credentials::Session;
 use kubeconfig::Context;
 
 pub use credentials::USER_AGENT;
-pub(crate) use discovery::Resource;
+pub(crate) use discovery::{Resource, resources_named};
 pub use discovery::{Target, split_object};
 pub use options::{Options, variable};
 
@@ -38,9 +38,14 @@ pub struct Remote {
 
 /// The path of a route of Keelson's own API, with its query.
 pub fn keelson_path(route: &str, query: &[(&str, &str)]) -> String {
+    with_query(&format!("{KEELSON_API}{route}"), query)
+}
+
+/// Appends the parameters that are not empty.
+pub(crate) fn with_query(path: &str, query: &[(&str, &str)]) -> String {
     let mut url = Url::parse("https://server").expect("a constant URL");
     url.query_pairs_mut().extend_pairs(query.iter().filter(|(_, value)| !value.is_empty()));
-    format!("{KEELSON_API}{route}?{}", url.query().unwrap_or_default())
+    format!("{path}?{}", url.query().unwrap_or_default())
 }
 
 impl Remote {

@@ -1,5 +1,6 @@
 //! `keelson why`, `plan`, `trace` and `support` on a cluster of their own: they look at all of it, and play nodes in it.
 
+mod as_kubectl;
 mod costs;
 mod machines;
 mod observed;
@@ -14,11 +15,12 @@ use super::{World, life_cycle};
 use crate::harness::{Network, Output, Result, Scenario, Shape, program, run};
 use situations::{IN_STATUS, MISTAKES, OBSERVED};
 
-pub const SCENARIOS: [Scenario<World>; 6] = [
+pub const SCENARIOS: [Scenario<World>; 7] = [
     Scenario::apart("explain", quick),
     Scenario::apart("why-observes", observations),
     Scenario::apart("why-all-observations", all_observations).slow(),
     Scenario::apart("why-mistakes", mistakes).slow(),
+    Scenario::apart("plan-as-kubectl", || on_a_cluster(as_kubectl::run)),
     Scenario::apart("explain-more-plans", more_plans).slow(),
     Scenario::apart("explain-on-several-machines", machines::run),
 ];

@@ -5,27 +5,27 @@ use serde_json::{Value, json};
 use super::{World, items, keelson, report};
 use crate::harness::{Kubectl, Result, eventually};
 
-const NAMESPACE: &str = "promises";
+pub const NAMESPACE: &str = "promises";
 
-fn object(version: &str, kind: &str, name: &str, fields: Value) -> Value {
+pub fn object(version: &str, kind: &str, name: &str, fields: Value) -> Value {
     let mut object = if fields.is_object() { fields } else { json!({}) };
     (object["apiVersion"], object["kind"], object["metadata"]["name"]) = (version.into(), kind.into(), name.into());
     object
 }
 
-fn core(kind: &str, name: &str, fields: Value) -> Value {
+pub fn core(kind: &str, name: &str, fields: Value) -> Value {
     object("v1", kind, name, fields)
 }
 
 /// `container` and `pod` have further fields of these.
-fn pod_spec(mut container: Value, mut pod: Value) -> Value {
+pub fn pod_spec(mut container: Value, mut pod: Value) -> Value {
     (container["name"], container["image"], container["imagePullPolicy"]) =
         ("c".into(), "none:1".into(), "Never".into());
     (pod["containers"], pod["terminationGracePeriodSeconds"]) = (json!([container]), 0.into());
     pod
 }
 
-fn workload(kind: &str, name: &str, container: Value, pod: Value) -> Value {
+pub fn workload(kind: &str, name: &str, container: Value, pod: Value) -> Value {
     let template = json!({ "metadata": { "labels": { "app": name } }, "spec": pod_spec(container, pod) });
     object(
         "apps/v1",
@@ -35,7 +35,7 @@ fn workload(kind: &str, name: &str, container: Value, pod: Value) -> Value {
     )
 }
 
-fn web(container: Value, pod: Value) -> Value {
+pub fn web(container: Value, pod: Value) -> Value {
     workload("Deployment", "web", container, pod)
 }
 
@@ -66,10 +66,11 @@ fn list(objects: &[Value]) -> String {
 }
 
 /// `expected` is a part of one effect as `TYPE NAME: MESSAGE`. The plan is stuck only if that effect is.
-fn foresees(world: &World, words: &str, file: &[Value], expected: &str) -> Result<()> {
+pub fn foresees(world: &World, words: &str, file: &[Value], expected: &str) -> Result<()> {
+    let namespace = file.iter().find_map(|object| object["metadata"]["namespace"].as_str()).unwrap_or(NAMESPACE);
     let plan = report(
         world,
-        &format!("plan {words} -n {NAMESPACE}"),
+        &format!("plan {words} -n {namespace}"),
         Some(list(file)).filter(|_| !file.is_empty()).as_deref(),
     )?;
     let line = |it: &Value| format!("{} {}: {}", it["type"], it["object"]["name"], it["message"]).replace('"', "");
