@@ -3,6 +3,7 @@
 import assert from "node:assert/strict";
 import { execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
+import { readFileSync } from "node:fs";
 import { chromium } from "playwright-core";
 
 const { KEELSON, KUBECTL, CHROMIUM, IMAGE, SCREENSHOTS, NAMESPACE = "clients" } = process.env;
@@ -61,6 +62,7 @@ async function onlyThePageGetsData(url) {
   assert.equal(await code("/api/v1/pods", { headers: { ...headers, Origin: "http://127.0.0.1:1" } }), 403);
   assert.equal(await code("/api/v1/secrets", { headers }), 404);
   assert.equal(await code("/api/v1/pods", { headers, method: "DELETE" }), 405);
+  assert.equal(await code("/disks?nodes=node-1"), 401);
   assert.equal(await code("/table?resource=pods"), 401);
   assert.equal(await code("/object?resource=watch&name=secrets", { headers }), 404);
   assert.equal(await code(`/object?resource=pods&namespace=${NAMESPACE}&name=orders-db-0/log`, { headers }), 400);
@@ -90,7 +92,11 @@ async function asAdministrator(page, url) {
   await page.locator(".problem", { hasText: `deployment/checkout ${NAMESPACE}` }).waitFor();
   await page.locator(".node .meter", { hasText: /CPU\d+% used · \d+% requested/ }).waitFor();
   await row("cart").getByText("/ 400Mi").waitFor();
+  await page.locator(".node .meter", { hasText: /Disk.* used · .* free/ }).waitFor();
+  await row("search").getByText("Affected by redis").waitFor();
   await shoot(page, "overview");
+  await page.locator("#workload-columns").getByText("Name").press("Enter");
+  assert.match(await page.locator(".workload").first().textContent(), /^cart/);
 
   await page.keyboard.press("/");
   await page.keyboard.type("checkout");
@@ -116,6 +122,9 @@ async function asAdministrator(page, url) {
   await page.reload();
   await tab.getByText("5 of 10 lines").waitFor();
   assert.deepEqual(await tab.locator("mark").allTextContents(), Array(5).fill("alert(2"));
+  assert.equal(await tab.locator("time").count(), 5);
+  const [download] = await Promise.all([page.waitForEvent("download"), tab.getByText("Download").click()]);
+  assert.equal(readFileSync(await download.path(), "utf8").match(/^\d{4}-\S+ listening on/gm).length, 5);
   await shoot(page, "logs");
   await page.keyboard.press("6");
   await tab.getByText("ScalingReplicaSet").first().waitFor();
@@ -144,6 +153,8 @@ async function withEveryKind(page, url) {
   await page.getByRole("link", { name: "Resources" }).click();
   await page.getByRole("button", { name: "Widget" }).click();
   await page.locator("#rows tr", { hasText: "turquoise" }).click();
+  await tab.locator("dd", { hasText: MARKUP }).waitFor();
+  await page.keyboard.press("7");
   const read = kubectl("patch --local --type=merge -p {} -o json -f -", await tab.locator(".yaml").textContent());
   assert.deepEqual(JSON.parse(read), JSON.parse(kubectl("get widget blue -o json")));
   assert.equal(await page.locator("main img, aside img, body script").count(), 0, "text stays text");
@@ -161,12 +172,69 @@ async function withEveryKind(page, url) {
   await tab.getByText("turquoise").first().waitFor();
 }
 
+async function withTables(page, url) {
+  const [tab, rows] = [page.locator("#tab"), page.locator("#rows tr")];
+  const press = (name) => page.getByRole("button", { name, exact: true }).first().click();
+  const fits = async () => assert.ok(await page.locator("#table").evaluate((it) => it.scrollWidth <= it.clientWidth), "the table fits");
+  await page.goto(`${url.origin}/?view=resources&kind=pods${url.hash}`);
+  const { spec, status } = JSON.parse(kubectl("get pod orders-db-0 -o json"));
+  await rows.filter({ hasText: new RegExp(`^orders-db-0.*\\dm\\d+[KM]i${spec.nodeName}${status.podIP}$`) }).waitFor();
+  await press("Name");
+  await press("Name");
+  await page.reload();
+  await rows
+    .first()
+    .filter({ hasText: /^storefront.*\d[KM]i/ })
+    .waitFor();
+  await fits();
+  await shoot(page, "pods");
+  await page.fill("#search", "app=cart");
+  assert.equal(await rows.count(), 2);
+
+  const involvedObject = { kind: "Service", namespace: NAMESPACE, name: "cart" };
+  for (const [name, hours] of [
+    ["a-old", 3],
+    ["z-older", 50],
+  ]) {
+    const lastTimestamp = new Date(Date.now() - hours * 3600000).toISOString();
+    apply("v1", "Event", name, { involvedObject, lastTimestamp, message: `${name} ${MARKUP.repeat(9)}` });
+  }
+  await press("Event");
+  await rows.first().waitFor();
+  await fits();
+  await shoot(page, "event-table");
+  await press("Last Seen");
+  assert.match((await rows.allTextContents()).slice(0, 2).join(), /z-older <img.*a-old <img/);
+  await fits();
+
+  await press("Service");
+  await press("cart");
+  await tab.getByText("target port 8080").waitFor();
+  await shoot(page, "service");
+  await tab
+    .getByRole("button", { name: /^cart-.* ready$/ })
+    .first()
+    .click();
+  await tab.getByText("Container cart").waitFor();
+  await page.locator("#usage").getByText("Disk").waitFor();
+  await press("app=cart");
+  await rows.nth(1).waitFor();
+  assert.equal(await rows.count(), 2);
+  await shoot(page, "pod");
+
+  await press("RoleBinding");
+  await press("annika");
+  await press("clusterrole/edit");
+  await tab.getByText("Rules").waitFor();
+}
+
 async function withTheMap(page, url) {
   await page.goto(`${url.origin}/?view=map&namespace=${NAMESPACE}${url.hash}`);
   const flow = (from, to) => page.locator("#flows tr", { hasText: new RegExp(`^deployment/${from}.*/${to}`) });
   await flow("storefront", "cart").getByText("Allowed").first().waitFor();
   await flow("mailer", "orders-db").getByText("Dropped by only-cart").first().waitFor();
   await page.locator(".port.dropped").first().waitFor();
+  await flow("search", "redis").locator(".status.bad").first().waitFor();
   await shoot(page, "map");
   await page.locator(".box", { hasText: "orders-db" }).first().click();
   await page.locator("#title", { hasText: "orders-db" }).waitFor();
@@ -228,11 +296,13 @@ const selector = (app) => ({ podSelector: { matchLabels: { app } } });
 apply("networking.k8s.io/v1", "NetworkPolicy", "only-cart", {
   spec: { ...selector("orders-db"), ingress: [{ from: [selector("cart")] }] },
 });
-for (const app of ["cart", "orders-db"]) apply("v1", "Service", app, { spec: { selector: { app }, ports: [{ port: 8080 }] } });
+for (const app of ["cart", "orders-db", "redis"]) apply("v1", "Service", app, { spec: { selector: { app }, ports: [{ port: 8080 }] } });
 workload("StatefulSet", "orders-db", 1, calling());
 workload("Deployment", "cart", 2, calling("orders-db"));
 workload("Deployment", "storefront", 4, calling("cart"));
 workload("Deployment", "mailer", 1, calling("orders-db"));
+workload("Deployment", "redis", 1, { command: ["sh", "-c", "echo cannot open the append-only file; exit 1"] });
+workload("Deployment", "search", 1, calling("redis"));
 workload("Deployment", "checkout", 2, { envFrom: [{ configMapRef: { name: "payment-settings" } }] });
 kubectl(`create cronjob nightly-report --image=${IMAGE} --schedule=@yearly`);
 
@@ -244,6 +314,7 @@ try {
   for (const [story, address] of [
     [asAdministrator, url],
     [withEveryKind, url],
+    [withTables, url],
     [withTheMap, url],
     [asTenant, await serve("--as=annika", "-n", NAMESPACE)],
     [withManyPods, url],

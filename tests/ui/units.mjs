@@ -10,7 +10,9 @@ const load = (name) => {
   const source = readFileSync(new URL(`../../deploy/cli/src/ui/page/${name}.js`, import.meta.url));
   return import(`data:text/javascript;base64,${source.toString("base64")}`);
 };
-const [{ clusterOf, idOf, itemOf }, { BOX, layout }, { linesOf }] = await Promise.all(["model", "layout", "yaml"].map(load));
+const [{ clusterOf, idOf, itemOf, unreachedServer }, { BOX, layout }, { linesOf }, { matching, sorted }, { summaryOf }] = await Promise.all(
+  ["model", "layout", "yaml", "rows", "summary"].map(load),
+);
 
 const time = (seconds) => new Date(seconds * 1000).toISOString();
 const web = { kind: "Deployment", namespace: "shop", name: "web" };
@@ -40,11 +42,75 @@ test("a crash loop is not healthy between two crashes", () => {
   assert.equal(shown(after("ContainerStatusUnknown"), [], 101), "good Healthy");
 });
 
-test("what has a cause is not healthy, and what is only named by it is", () => {
-  const [running, other] = [pod({ state: { running: {} } }), { ...web, name: "other" }];
-  assert.equal(shown(running, [{ reason: "Dropped", object: other, affected: [web], chain: [] }], 0), "bad Dropped");
-  assert.equal(shown(running, [{ reason: "Dropped", object: web, affected: [other], chain: [] }], 0), "good Healthy");
+const ref = (kind, name) => ({ kind, namespace: "shop", name });
+const cause = (reason, object, ...chain) => ({ reason, object, affected: [web], chain: chain.map((object) => ({ object })) });
+
+test("a workload gets the reason of its own fault, and not that of its server's", () => {
+  const running = pod({ state: { running: {} } });
+  const [own, foreign] = [cause("Throttled", ref("Pod", "web-1")), cause("Crashed", ref("Pod", "cache"), web, ref("Pod", "web-1"))];
+  assert.equal(shown(running, [foreign], 0), "busy Affected by cache");
+  assert.equal(shown(running, [foreign, own], 0), "bad Throttled");
+  assert.equal(shown(pod({ state: { waiting: { reason: "CrashLoopBackOff" } } }), [foreign], 0), "bad CrashLoopBackOff");
+  assert.equal(shown(running, [cause("Dropped", ref("NetworkPolicy", "closed"))], 0), "bad Dropped");
   assert.notEqual(idOf({ ...web, group: "example.com" }), idOf({ ...web, group: "apps" }));
+});
+
+test("a connection fails only if the cause lies beyond the client's pod", () => {
+  const [client, service, server] = [ref("Pod", "web-1"), ref("Service", "redis"), ref("Pod", "cache")];
+  const found = (...path) => unreachedServer(new Map(), cause("", ...path));
+  assert.deepEqual(found(ref("Secret", "missing"), web, client, service, server), server);
+  assert.deepEqual(found(service, web, client), service);
+  assert.equal(found(client, service, web, client), undefined);
+  assert.equal(found(ref("Node", "alpha"), web, client), undefined);
+});
+
+test("cells sort by what they mean, and empty ones come last", () => {
+  for (const cells of [
+    ["9s", "119s", "2m5s", "10m", "3h", "2d1h"],
+    ["900 B", "1k", "1Ki", "512Mi", "1.5 GiB"],
+    ["0", "2 (5m ago)", "10 (1s ago)"],
+    ["10.0.0.9", "10.0.0.10", "web-2", "web-10"],
+  ]) {
+    const by = (order, all) => sorted(["<none>", ...all], order, (cell) => cell);
+    assert.deepEqual(by("A", cells.toReversed()), [...cells, "<none>"]);
+    assert.deepEqual(by("-A", cells), [...cells.toReversed(), "<none>"]);
+  }
+});
+
+test("a filter takes labels and text together", () => {
+  const labels = { one: { app: "web", "a.io/tier": "Front" }, two: { app: "web-2" }, three: {} };
+  const found = (filter) => matching(Object.keys(labels), filter, String, (name) => labels[name]).join();
+  assert.deepEqual(["app=web", "app!=web", "app!=web TW", "app==web,a.io/tier=Front", "app=Web"].map(found), [
+    "one",
+    "two,three",
+    "two",
+    "one",
+    "",
+  ]);
+  assert.deepEqual(matching(["x=1", "x=2"], "x=1", String), ["x=1"]);
+});
+
+test("a Service's summary has its ports and endpoints", () => {
+  const spec = { ports: [{ port: 80, protocol: "TCP", targetPort: "http" }] };
+  const lines = (slices) =>
+    summaryOf({ apiVersion: "v1", kind: "Service", metadata: {}, spec }, slices).flatMap((it) =>
+      it.facts.map((it) => `${it.name} ${it.value}`),
+    );
+  const endpoints = [{ addresses: ["fd00::1"], conditions: { ready: false }, targetRef: ref("Pod", "web-1") }, { addresses: ["fd00::2"] }];
+  assert.deepEqual(lines([{ ports: [{ port: 8080 }], endpoints }]), [
+    "80/TCP target port http",
+    "[fd00::1]:8080 web-1 · not ready",
+    "[fd00::2]:8080 ready",
+  ]);
+  assert.match(lines([{ endpoints: null }])[1], /^None/);
+  assert.equal(lines("forbidden")[1], "Unknown forbidden");
+});
+
+test("a custom resource of any shape has a summary", () => {
+  for (const status of [null, "up", { conditions: "none" }, { conditions: [null, 1] }]) {
+    const sections = summaryOf({ apiVersion: "example.com/v1", kind: "Service", metadata: {}, spec: { on: false, list: [] }, status });
+    assert.deepEqual(sections[0], { title: "Spec", facts: [{ name: "on", value: "false" }] });
+  }
 });
 
 test("requests count as for the scheduler", () => {

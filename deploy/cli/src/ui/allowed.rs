@@ -16,7 +16,8 @@ pub const SHOWN: [(&str, &str, bool); 7] = [
     ("/apis/batch/v1", "cronjobs", true),
 ];
 /// What it only lists.
-const LISTED: [(&str, &str); 3] = [("/api/v1", "events"), (METRICS, "nodes"), (METRICS, "pods")];
+const LISTED: [(&str, &str); 4] =
+    [("/api/v1", "events"), ("/apis/discovery.k8s.io/v1", "endpointslices"), (METRICS, "nodes"), (METRICS, "pods")];
 const METRICS: &str = "/apis/metrics.k8s.io/v1beta1";
 const ROUTES: [&str; 5] = ["why", "trace", "history", "servers", "flows"];
 

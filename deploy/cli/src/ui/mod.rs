@@ -4,6 +4,7 @@
 //! other port of localhost, and with the requests of other sites.
 
 mod allowed;
+mod disks;
 mod live;
 mod objects;
 
@@ -21,7 +22,7 @@ use crate::{platform, say};
 use objects::Objects;
 
 const SCRIPT: &str = "text/javascript; charset=utf-8";
-const FILES: [(&str, &str, &str); 21] = [
+const FILES: [(&str, &str, &str); 23] = [
     ("/", "text/html; charset=utf-8", include_str!("page/index.html")),
     ("/icon.svg", "image/svg+xml", include_str!("page/icon.svg")),
     ("/style.css", "text/css; charset=utf-8", include_str!("page/style.css")),
@@ -40,6 +41,8 @@ const FILES: [(&str, &str, &str); 21] = [
     ("/past.js", SCRIPT, include_str!("page/past.js")),
     ("/polled.js", SCRIPT, include_str!("page/polled.js")),
     ("/resources.js", SCRIPT, include_str!("page/resources.js")),
+    ("/rows.js", SCRIPT, include_str!("page/rows.js")),
+    ("/summary.js", SCRIPT, include_str!("page/summary.js")),
     ("/tabs.js", SCRIPT, include_str!("page/tabs.js")),
     ("/usage.js", SCRIPT, include_str!("page/usage.js")),
     ("/yaml.js", SCRIPT, include_str!("page/yaml.js")),
@@ -122,6 +125,7 @@ async fn respond(
     let mut response = match path {
         "/context" => return loopback::whole(StatusCode::OK, "application/json", context.to_string()),
         "/live" => live::watch(remote, query.strip_prefix("namespace=").unwrap_or_default()).await,
+        "/disks" => disks::usage(remote, query.strip_prefix("nodes=").unwrap_or_default()).await,
         "/kinds" => objects.kinds().await,
         "/table" => objects.table(query).await,
         "/object" => objects.object(query).await,

@@ -1,7 +1,7 @@
 //! Tables and single objects of every kind.
 //!
 //! The page names a resource, and the path is made here from the server's discovery. So no request reaches a subresource or a watch,
-//! and no response is passed on unread: of a table only names and cells leave, and of a Secret no value.
+//! and no response is passed on unread: of a table only names, labels and cells leave, and of a Secret no value.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Mutex;
@@ -169,7 +169,7 @@ fn path(resource: &Resource, query: &Query, name: Option<&str>) -> Result<String
     Ok(url.path().to_owned())
 }
 
-/// The columns of `kubectl get`. A row's metadata stays behind, since an annotation may repeat the values of a Secret.
+/// The columns of `kubectl get`. A row's annotations stay behind, since one may repeat the values of a Secret.
 fn reduced(table: &Value, limit: usize) -> Value {
     let items = |field: &str| table[field].as_array().map_or(&[][..], Vec::as_slice);
     let is_shown = |column: &Value| column["priority"].as_i64().unwrap_or(0) == 0 && column["name"] != "Name";
@@ -179,7 +179,8 @@ fn reduced(table: &Value, limit: usize) -> Value {
     let row = |row: &Value| {
         let metadata = &(if is_table { &row["object"] } else { row })["metadata"];
         let cells: Vec<_> = columns.iter().map(|(index, _)| &row["cells"][index]).collect();
-        json!({ "namespace": metadata["namespace"].as_str().unwrap_or_default(), "name": metadata["name"], "cells": cells })
+        json!({ "namespace": metadata["namespace"].as_str().unwrap_or_default(), "name": metadata["name"],
+                "labels": metadata["labels"], "revision": metadata["resourceVersion"], "cells": cells })
     };
     json!({
         "columns": columns.iter().map(|(_, column)| &column["name"]).collect::<Vec<_>>(),
@@ -234,7 +235,7 @@ mod tests {
         let columns = json!([{ "name": "Name" }, { "name": "Wide", "priority": 1 }, { "name": "Type", "priority": 0 }]);
         let row = json!({ "cells": ["db", "wide", "Opaque"], "object": secret() });
         let table = json!({ "kind": "Table", "columnDefinitions": columns, "rows": [row, row] });
-        let rows = |cells: Value| json!([{ "namespace": "shop", "name": "db", "cells": cells }]);
+        let rows = |cells: Value| json!([{ "namespace": "shop", "name": "db", "labels": null, "revision": null, "cells": cells }]);
         assert_eq!(
             reduced(&table, 1),
             json!({ "columns": ["Type"], "rows": rows(json!(["Opaque"])), "hasMore": true })

@@ -14,7 +14,8 @@
  * @typedef {{servers: string[], members: {name: string, role: string, bytes: number, alarms: string[]}[]}} Servers
  * @typedef {{from: Ref, to: Ref, protocol: string, port: number, connections: number, dropped: boolean,
  *   policies?: string[], secondsAgo: number}} Flow
- * @typedef {{columns: string[], rows: {namespace: string, name: string, cells: unknown[]}[], hasMore: boolean}} Table
+ * @typedef {{columns: string[], rows: {namespace: string, name: string, labels: Record<string, string> | null, revision: string,
+ *   cells: unknown[]}[], hasMore: boolean}} Table
  */
 
 /** Whether this is the address that `keelson ui` has printed. */

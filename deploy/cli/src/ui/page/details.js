@@ -4,9 +4,9 @@ import { reason, timestamp } from "./api.js";
 import { button, byId, counted, fill, list, make, roughly, single } from "./dom.js";
 import { link, selectedObject } from "./link.js";
 import { logs } from "./logs.js";
-import { groupOf } from "./model.js";
-import { events, history, pods, trace, why, yaml } from "./tabs.js";
-import { meter, nodeMeters, podMeters } from "./usage.js";
+import { groupOf, idOf } from "./model.js";
+import { events, history, pods, summary, trace, why, yaml } from "./tabs.js";
+import { diskMeter, measureDisks, meter, nodeMeters, podMeters } from "./usage.js";
 
 /**
  * @import {Group} from "./model.js"
@@ -17,6 +17,7 @@ import { meter, nodeMeters, podMeters } from "./usage.js";
 
 /** In the order of their keys. @type {[Tab, ...Tab[]]} */
 export const TABS = [
+  { id: "summary", name: "Summary", load: summary, hasPast: true },
   { id: "why", name: "Why", load: why },
   { id: "trace", name: "Trace", load: trace },
   { id: "history", name: "History", load: history, hasPast: true },
@@ -27,6 +28,7 @@ export const TABS = [
 ];
 /** A tab is loaded again when its object changes, but not more often than this. */
 const RELOAD_AFTER = 2000;
+const MAX_CLAIMS = 4;
 
 let loading = new AbortController();
 /** What the tab was loaded for, and when. */
@@ -61,8 +63,24 @@ async function load(tab, subject, isNew) {
   panel.querySelector(".yaml")?.scrollTo(scrollLeft, scrollTop);
 }
 
+/** Measures the disk of a node or a pod, and the volumes of a pod, a workload or a claim. @param {Group | undefined} item @param {View} view */
+function diskMeters(item, { cluster, selected, moment }) {
+  const kind = "PersistentVolumeClaim";
+  const pods = selected.startsWith(`${kind}/`) ? cluster.pods : item && item.kind !== "Node" ? item.pods : [];
+  const mounts = pods.flatMap(({ namespace, node, claims }) => claims.map((name) => ({ id: idOf({ kind, namespace, name }), name, node })));
+  const claims = [...new Map(mounts.filter((it) => item || it.id === selected).map((it) => [it.id, it])).values()].slice(0, MAX_CLAIMS);
+  const nodes = [item?.kind === "Node" ? item.name : (item?.node ?? ""), ...claims.map((it) => it.node)];
+  measureDisks("details", moment === null ? nodes : []);
+  // The summary of a volume that is a directory has the sizes of the whole disk.
+  return [
+    ...diskMeter("details", "Disk", item?.id ?? ""),
+    ...claims.flatMap((it) => diskMeter("details", `Disk that holds ${it.name}`, it.id)),
+  ];
+}
+
 /** @param {Group | undefined} item @param {View} view */
-function facts(item, { cluster, selected, now }) {
+function facts(item, view) {
+  const { cluster, selected, now } = view;
   const words = item && [
     item.wanted > 0 && item.kind !== "Pod" && `${item.ready} of ${item.wanted} ready`,
     item.restarts > 0 && counted(item.restarts, "restart"),
@@ -71,11 +89,12 @@ function facts(item, { cluster, selected, now }) {
     `${roughly(now - item.created)} old`,
     ...new Set(item.images),
   ];
-  const [health, state] = item ? [item.health, item.status] : ["bad", cluster.troubles.get(selected)];
+  const { health, status: state } = item ?? cluster.troubles.get(selected) ?? {};
   single(byId("facts"), state !== undefined && { health, state, words }, () =>
     make("p", "", make("span", `badge ${health}`, state), ...(words ?? []).map((word) => word && make("span", "badge", word))),
   );
   const meters = item?.kind === "Node" ? nodeMeters(item, item.pods) : podMeters(item?.pods ?? []);
+  meters.push(...diskMeters(item, view));
   single(byId("usage"), meters.length > 0 && meters, () => make("p", "", ...meters.map(meter)));
 }
 
@@ -104,7 +123,7 @@ export function draw(view) {
   const isInUse = byId("tab").querySelector(":focus") !== null;
   if (subject !== loaded.subject || (state !== loaded.state && Date.now() - loaded.time > RELOAD_AFTER && !isInUse)) {
     const travel = (/** @type {number} */ time) => go({ at: timestamp(time) });
-    load(tab, { ref, pods: item?.pods ?? [], moment, open, travel }, subject !== loaded.subject);
+    load(tab, { ref, pods: item?.pods ?? [], moment, open, go, travel }, subject !== loaded.subject);
     loaded = { subject, state, time: Date.now() };
   }
 }

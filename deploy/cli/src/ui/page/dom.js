@@ -100,11 +100,17 @@ export function roughly(milliseconds) {
   return seconds < 86400 ? `${Math.floor(seconds / 3600)}h` : `${Math.floor(seconds / 86400)}d`;
 }
 
+/** A log has a time in each line, and making a format takes far longer than using one. */
+const CLOCKS = {
+  today: new Intl.DateTimeFormat(undefined, { timeStyle: "medium", hourCycle: "h23" }),
+  dated: new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle: "medium", hourCycle: "h23" }),
+};
+
 /** With its date unless it is today. @param {number | string} time */
 export function clock(time) {
   const date = new Date(time);
   const isToday = date.toDateString() === new Date().toDateString();
-  return date.toLocaleString(undefined, { dateStyle: isToday ? undefined : "medium", timeStyle: "medium", hourCycle: "h23" });
+  return Number.isNaN(date.getTime()) ? "" : CLOCKS[isToday ? "today" : "dated"].format(date);
 }
 
 /** @param {number} count @param {string} noun */

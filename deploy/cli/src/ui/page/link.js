@@ -15,6 +15,8 @@ const DEFAULTS = {
   /** Of the table, as in `deployments.apps`. */
   kind: "services",
   filter: "",
+  /** The column by which the rows are sorted, after a `-` for descending order. */
+  sort: "",
   /** As in `deployments.apps/shop/web` and `nodes//node-1`. */
   object: "",
   tab: "why",
@@ -22,6 +24,8 @@ const DEFAULTS = {
   container: "",
   previous: "",
   find: "",
+  /** Whether the lines of a log have their times. */
+  times: "true",
   /** Empty for the present. */
   at: "",
 };

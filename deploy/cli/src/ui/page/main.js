@@ -65,7 +65,7 @@ function drawHeader() {
   list(namespaces, options, ({ id }) => Object.assign(make("option", "", id || "All namespaces"), { value: id }));
   if (document.activeElement !== namespaces) namespaces.value = link.namespace;
   for (const entry of navigation) {
-    entry.href = addressOf({ view: entry.dataset.view, filter: "" });
+    entry.href = addressOf({ view: entry.dataset.view, filter: "", sort: "" });
     entry.ariaCurrent = entry.dataset.view === link.view ? "page" : null;
   }
   const name = navigation.find((entry) => entry.ariaCurrent)?.textContent;
@@ -215,9 +215,9 @@ function switchTheme() {
   root.dataset.theme = isDark ? "light" : "dark";
 }
 
-/** The buttons of the view that is shown, but for those of its menu. */
+/** The buttons of the view that is shown, but for those of its menu and its column headings. */
 function rows() {
-  return [...document.querySelectorAll("main > :not([hidden]) button:not(nav *)")].filter((row) => row instanceof HTMLElement);
+  return [...document.querySelectorAll("main > :not([hidden]) button:not(nav *, .sort)")].filter((row) => row instanceof HTMLElement);
 }
 
 /** @param {number} direction */
@@ -238,8 +238,8 @@ const KEYS = {
   t: switchTheme,
   "?": () => byId("help").togglePopover(),
 };
-for (const [index, { id }] of details.TABS.entries()) KEYS[index + 1] = () => go({ tab: id });
-for (const view of Object.keys(VIEWS)) KEYS[view.charAt(0)] = () => go({ view, filter: "" });
+for (const [index, { id }] of details.TABS.entries()) KEYS[index] = () => go({ tab: id });
+for (const view of Object.keys(VIEWS)) KEYS[view.charAt(0)] = () => go({ view, filter: "", sort: "" });
 
 addEventListener("keydown", (event) => {
   if (event.ctrlKey && !event.altKey) return;
@@ -259,7 +259,7 @@ for (const entry of navigation) {
   entry.addEventListener("click", (event) => {
     if (event.ctrlKey || event.metaKey || event.shiftKey) return;
     event.preventDefault();
-    go({ view: entry.dataset.view, filter: "" });
+    go({ view: entry.dataset.view, filter: "", sort: "" });
   });
 }
 search.addEventListener("input", () => go({ filter: search.value }));

@@ -1,38 +1,81 @@
-// Who talks to whom, and which connections a NetworkPolicy drops: as a drawing, and as a table below it.
+// Who talks to whom, and which connections fail: as a drawing, and as a table below it.
 
 import { get, reason } from "./api.js";
 import { button, byId, counted, list, make, roughly, shape, single } from "./dom.js";
+import { named } from "./kinds.js";
 import { BOX, layout } from "./layout.js";
 import { link } from "./link.js";
-import { idOf } from "./model.js";
-import { matching, nameIn, notes, Pages, status, title } from "./parts.js";
+import { idOf, unreachedServer, workloadOf } from "./model.js";
+import { headings, nameIn, notes, Pages, status, title } from "./parts.js";
 import { Polled } from "./polled.js";
+import { matching, sorted } from "./rows.js";
 
 /**
- * @import {Flow, Ref} from "./api.js"
+ * @import {Flow, Ref, Why} from "./api.js"
  * @import {Point} from "./layout.js"
- * @import {Health} from "./model.js"
+ * @import {Cluster, Health} from "./model.js"
  * @import {Open, View} from "./parts.js"
- * @typedef {{id: string, from: string, to: string, dropped: boolean, ports: string[]}} Edge
+ * @typedef {"allowed" | "dropped" | "failing"} Outcome
+ * @typedef {{from: Ref, to: Ref, outcome: Outcome, verdict: string, port?: string, connections?: number, secondsAgo?: number}} Row
+ * @typedef {{id: string, from: string, to: string, outcome: Outcome, ports: string[]}} Edge
  * @typedef {{id: string, ref: Ref, health: Health | ""}} Box
  */
 
 /** Each request goes on to every node. */
 const ASK_EVERY = 10000;
-const MAX = { boxes: 40, edges: 80, addresses: 6 };
+const MAX = { boxes: 40, edges: 80, addresses: 6, clients: 10 };
 /** A drawing shrinks to fit, but only so far that it can be read. */
 const MIN_ZOOM = 0.7;
+/** The value by which each column sorts. @type {Map<string, (row: Row) => unknown>} */
+const COLUMNS = new Map()
+  .set("From", (/** @type {Row} */ row) => row.from.name)
+  .set("To", (/** @type {Row} */ row) => row.to.name)
+  .set("Port", (/** @type {Row} */ row) => row.port)
+  .set("Verdict", (/** @type {Row} */ row) => row.verdict)
+  .set("Connections", (/** @type {Row} */ row) => row.connections)
+  .set("Last", (/** @type {Row} */ row) => row.secondsAgo);
 
 const pages = new Pages("more-flows", 50);
-/** @type {Polled<{flows: Flow[], notes: string[]}>} */
+/** @type {Polled<{flows: Flow[], notes: string[], countedSeconds?: number}>} */
 const observed = new Polled();
+/** @type {Polled<Row[]>} */
+const failing = new Polled();
 
-/** @param {Flow} flow */
-function port({ protocol, port }) {
-  return protocol === "TCP" ? String(port) : `${port}/${protocol}`;
+/** @param {Flow} flow @returns {Row} */
+function rowOf({ protocol, port, dropped, policies = [], ...flow }) {
+  const verdict = dropped ? `Dropped${policies.length ? ` by ${policies.join(", ")}` : ""}` : "Allowed";
+  return { ...flow, port: protocol === "TCP" ? String(port) : `${port}/${protocol}`, outcome: dropped ? "dropped" : "allowed", verdict };
 }
 
-/** One edge for what passes between two boxes, and one for what is dropped. What does not fit is left out, from the end. @param {Flow[]} flows */
+/** Returns the workloads that suffer from a Service or from the pods of another workload. @param {Cluster} cluster @param {Why | null} why */
+function suspectedClients({ items }, why) {
+  const causes = (why?.causes ?? []).filter(({ object }) => object.kind !== "NetworkPolicy");
+  const refs = causes.flatMap(({ object, affected }) => {
+    const mayBeClient = (/** @type {Ref} */ it) => items.has(idOf(it)) && idOf(it) !== idOf(workloadOf(items, object));
+    return object.kind === "Service" || object.kind === "Pod" || affected.length > 1 ? affected.filter(mayBeClient) : [];
+  });
+  return [...new Map(refs.map((ref) => [idOf(ref), ref])).values()];
+}
+
+/**
+ * Flows have no rejected connections, so these come from `why`. Each client is asked for, since an overview has one chain for a cause.
+ * @param {Cluster} cluster @param {Ref[]} clients @param {AbortSignal} signal
+ */
+async function failures({ items }, clients, signal) {
+  /** @type {Map<string, Row>} */
+  const rows = new Map();
+  for (const from of clients) {
+    /** @type {Pick<Why, "causes">} */
+    const { causes } = await get("/keelson/v1/why", named(from), signal).catch(() => ({ causes: [] }));
+    for (const cause of causes.toReversed()) {
+      const to = unreachedServer(items, cause);
+      if (to) rows.set(`${idOf(from)} ${idOf(to)}`, { from, to, outcome: "failing", verdict: `Fails at ${to.name}: ${cause.reason}` });
+    }
+  }
+  return [...rows.values()];
+}
+
+/** Two boxes have one edge for each outcome. What does not fit is left out, from the end. @param {Row[]} flows */
 function graph(flows) {
   const addresses = new Set(flows.flatMap(({ from, to }) => [from, to].filter((it) => it.kind === "Address").map((it) => it.name)));
   const merged = (/** @type {Ref} */ ref, /** @type {string} */ name) =>
@@ -42,14 +85,14 @@ function graph(flows) {
   for (const flow of flows) {
     const [caller, callee] = [merged(flow.from, "Other clients"), merged(flow.to, "Other servers")];
     const [from, to] = [idOf(caller), idOf(callee)];
-    const id = `${from} ${to} ${flow.dropped}`;
+    const id = `${from} ${to} ${flow.outcome}`;
     if (!edges.has(id) && (edges.size >= MAX.edges || new Set([...refs.keys(), from, to]).size > MAX.boxes)) {
       omitted++;
       continue;
     }
     refs.set(from, caller).set(to, callee);
-    const ports = [...new Set([...(edges.get(id)?.ports ?? []), port(flow)])].sort();
-    edges.set(id, { id, from, to, dropped: flow.dropped, ports });
+    const ports = [...new Set([...(edges.get(id)?.ports ?? []), flow.port ? `:${flow.port}` : "fails"])].sort();
+    edges.set(id, { id, from, to, outcome: flow.outcome, ports });
   }
   // In an order that does not depend on counts, or the boxes would jump.
   const byName = (/** @type {{id: string}} */ left, /** @type {{id: string}} */ right) => left.id.localeCompare(right.id);
@@ -81,9 +124,8 @@ function drawing({ boxes, edges, selected, room }, open) {
   const placed = layout(edges);
   const routes = placed.routes.map(({ edge, points, label }) => {
     const ports = edge.ports.length > 2 ? `${edge.ports[0]} +${edge.ports.length - 1}` : edge.ports.join(", ");
-    const classes = edge.dropped ? "dropped" : "";
-    const text = at(make("span", `port ${classes}`, `:${ports}`), label);
-    return { edge, line: shape("g", { class: classes }, ...arrow(points)), text };
+    const text = at(make("span", `port ${edge.outcome}`, ports), label);
+    return { edge, line: shape("g", { class: edge.outcome }, ...arrow(points)), text };
   });
   const highlight = (/** @type {string} */ id) => {
     for (const { edge, line, text } of routes) {
@@ -108,14 +150,12 @@ function drawing({ boxes, edges, selected, room }, open) {
   return whole;
 }
 
-/** @param {Flow} flow @param {Open} open */
+/** @param {Row} flow @param {Open} open */
 function row(flow, open) {
   const end = (/** @type {Ref} */ ref) =>
     ref.kind === "Address" ? nameIn(ref.name, "") : button("", () => open(ref), nameIn(title(ref), ref.namespace));
-  const { policies = [] } = flow;
-  const verdict = flow.dropped ? status("bad", `Dropped${policies.length ? ` by ${policies.join(", ")}` : ""}`) : status("good", "Allowed");
-  const cells = [end(flow.from), end(flow.to), port(flow), verdict];
-  const figures = [flow.connections.toLocaleString(), `${roughly(flow.secondsAgo * 1000)} ago`];
+  const cells = [end(flow.from), end(flow.to), flow.port, status(flow.outcome === "allowed" ? "good" : "bad", flow.verdict)];
+  const figures = [flow.connections?.toLocaleString(), flow.secondsAgo !== undefined && `${roughly(flow.secondsAgo * 1000)} ago`];
   return make("tr", "", ...cells.map((cell) => make("td", "", cell)), ...figures.map((it) => make("td", "faint number", it)));
 }
 
@@ -128,26 +168,32 @@ function absence({ moment }) {
   return observed.value.flows.length ? "Nothing matches the filter." : "No connections were seen.";
 }
 
-/** @param {View} view */
+/** @param {View & {why: Why | null}} view */
 export function draw(view) {
-  const { cluster, moment, selected, open, redraw } = view;
+  const { cluster, moment, selected, why, open, go, redraw } = view;
   const { namespace, filter } = link;
   if (moment === null) observed.poll(namespace, ASK_EVERY, (signal) => get("/keelson/v1/flows", { namespace }, signal), redraw);
   const report = moment === null ? observed.value : null;
-  const described = (report?.flows ?? []).map((flow) => {
-    const words = [flow.from, flow.to].map(idOf);
-    return { ...flow, id: [...words, port(flow), flow.dropped ? "dropped" : "allowed", ...(flow.policies ?? [])].join(" ") };
-  });
-  const flows = matching(described, filter, (flow) => flow.id);
-  flows.sort((left, right) => Number(right.dropped) - Number(left.dropped) || (left.id < right.id ? -1 : 1));
+  const clients = suspectedClients(cluster, why);
+  const asked = clients.slice(0, MAX.clients);
+  failing.poll(asked.map(idOf).sort().join(), ASK_EVERY, (signal) => failures(cluster, asked, signal), redraw);
+  const rows = [...(failing.value ?? []), ...(report?.flows ?? []).map(rowOf)];
+  const described = rows.map((it) => ({ ...it, id: [idOf(it.from), idOf(it.to), it.port, it.verdict].join(" ") }));
+  const labels = (/** @type {Ref} */ end) => cluster.items.get(idOf(end))?.labels ?? {};
+  const flows = described.filter(({ id, from, to }) => matching([from, to], filter, () => id, labels).length > 0);
+  flows.sort((left, right) => Number(left.outcome === "allowed") - Number(right.outcome === "allowed") || (left.id < right.id ? -1 : 1));
   const { boxes, edges, omitted } = graph(flows);
   const healths = new Map([...cluster.workloads, ...cluster.nodes].map((it) => [it.id, it.health]));
   /** @type {Box[]} */
-  const marked = boxes.map((box) => ({ ...box, health: healths.get(box.id) ?? (cluster.troubles.has(box.id) ? "bad" : "") }));
+  const marked = boxes.map((box) => ({ ...box, health: healths.get(box.id) ?? cluster.troubles.get(box.id)?.health ?? "" }));
   const room = byId("map").clientWidth - 16;
   single(byId("drawing"), edges.length > 0 && { boxes: marked, edges, selected, room }, (graph) => drawing(graph, open));
   byId("flow-table").hidden = flows.length === 0;
-  list(byId("flows"), pages.first(flows, absence(view), redraw), (flow) => row(flow, open));
+  headings("flow-columns", [...COLUMNS.keys()], link.sort, go);
+  const ordered = sorted(flows, link.sort, (flow, name) => COLUMNS.get(name)?.(flow));
+  list(byId("flows"), pages.first(ordered, absence(view), redraw), (flow) => row(flow, open));
   const cut = omitted ? [`The drawing leaves out ${counted(omitted, "row")} of the table. Filter, or choose a namespace.`] : [];
+  if (clients.length > asked.length) cut.push(`Only ${MAX.clients} workloads were checked for failing connections.`);
+  if (report?.countedSeconds) cut.push(`Connections of the last ${roughly(report.countedSeconds * 1000)}.`);
   notes("map-notes", [...cut, ...(report?.notes ?? [])]);
 }

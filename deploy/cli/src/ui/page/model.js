@@ -7,10 +7,10 @@
  * @typedef {"bad" | "busy" | "good" | "idle"} Health
  * @typedef {{id: string, kind: string, namespace: string, name: string, created: number, owner: string, health: Health, status: string,
  *   ready: number, wanted: number, images: string[], containers: string[], node: string, restarts: number, cpu: number, memory: number,
- *   limits: Amounts, address: string, crashesUntil: number}} Item
+ *   limits: Amounts, address: string, crashesUntil: number, labels: Record<string, string>, claims: string[]}} Item
  * @typedef {Item & {pods: Item[]}} Group
  * @typedef {{workloads: Group[], nodes: Group[], pods: Item[], namespaces: string[], items: Map<string, Item>,
- *   troubles: Map<string, string>}} Cluster
+ *   troubles: Map<string, {health: Health, status: string}>}} Cluster
  */
 /** An object of the API. @typedef {Record<string, any>} Raw */
 
@@ -166,9 +166,12 @@ export function itemOf(kind, object) {
     kind,
     namespace,
     name,
+    // A workload often has no labels but those of its pods.
+    labels: { ...(object.spec?.jobTemplate?.spec ?? object.spec)?.template?.metadata?.labels, ...labels },
     created: Date.parse(creationTimestamp),
     owner: owner ? idOf({ kind: owner.kind, namespace, name: owner.name }) : "",
     images: containers.map((it) => it.image ?? ""),
+    claims: (spec.volumes ?? []).flatMap((/** @type {Raw} */ it) => it.persistentVolumeClaim?.claimName ?? []),
     containers: containers.map((it) => it.name),
     ...{ health: "idle", status: "", ready: 0, wanted: 0, node: "", restarts: 0, cpu: 0, memory: 0, address: "" },
     limits: { cpu: 0, memory: 0 },
@@ -183,34 +186,70 @@ function worstFirst(left, right) {
   return HEALTHS.indexOf(left.health) - HEALTHS.indexOf(right.health) || (first < second ? -1 : Number(first > second));
 }
 
-/** The reason for each object that has one of the causes, by its ID. @param {Cause[]} causes */
-function troublesOf(causes) {
-  const troubles = new Map();
+/** Returns the workload of a pod or a Job, and any other item itself. @param {Map<string, Item>} items @param {Item} item */
+function rootOf(items, item) {
+  const owner = items.get(item.owner);
+  return owner && owner.kind !== "Node" ? (items.get(owner.owner) ?? owner) : item;
+}
+
+/** The same for any object that a report names. @param {Map<string, Item>} items @param {Ref} ref @returns {Ref} */
+export function workloadOf(items, ref) {
+  const deployment = { ...ref, kind: "Deployment", name: ref.name.replace(/-[^-]*$/, "") };
+  const item = items.get(idOf(ref.kind === "ReplicaSet" ? deployment : ref));
+  const { kind, namespace, name } = item ? rootOf(items, item) : ref;
+  return { kind, namespace, name };
+}
+
+/**
+ * Says by ID how each object that has one of the causes is shown. A reason such as Crashed describes the workload or node that has the
+ * fault, so the others are only marked as affected by it.
+ * @param {Map<string, Item>} items @param {Cause[]} causes @returns {Cluster["troubles"]}
+ */
+function troublesOf(items, causes) {
+  const [own, indirect] = [new Map(), new Map()];
   for (const { reason, object, affected, chain } of causes.toReversed()) {
-    const having = [...affected, ...chain.map((step) => step.object)];
-    for (const ref of having.length ? having : [object]) troubles.set(idOf(ref), reason);
+    const [origin, having] = [workloadOf(items, object), [...affected, ...chain.map((step) => step.object)]];
+    const runs = WATCHED.some((it) => it.kind === origin.kind);
+    for (const ref of runs || having.length === 0 ? [...having, object, origin] : having) {
+      const culprit = ref.name === origin.name ? `its ${origin.kind}` : origin.name;
+      if (runs && idOf(workloadOf(items, ref)) !== idOf(origin))
+        indirect.set(idOf(ref), { health: "busy", status: `Affected by ${culprit}` });
+      else own.set(idOf(ref), { health: "bad", status: reason });
+    }
   }
-  return troubles;
+  return new Map([...indirect, ...own]);
+}
+
+/**
+ * Returns the server that a client cannot reach, if one of the client's own causes leads from its pod on to a Service or another pod.
+ * @param {Map<string, Item>} items @param {Cause} cause
+ */
+export function unreachedServer(items, { chain, object }) {
+  const path = [...chain.map((step) => step.object), object];
+  const client = path.find((ref) => ref.kind === "Pod");
+  if (!client) return undefined;
+  const isOther = (/** @type {Ref} */ ref) => idOf(workloadOf(items, ref)) !== idOf(workloadOf(items, client));
+  const beyond = path.slice(path.indexOf(client)).filter(isOther);
+  const server = beyond.find((ref) => ref.kind === "Pod") ?? beyond.find((ref) => ref.kind === "Service");
+  return server && workloadOf(items, server);
 }
 
 /** What `why` has a cause for is never healthy. @param {Map<string, Item>} watched @param {Cause[]} causes @param {number} now @returns {Cluster} */
 export function clusterOf(watched, causes, now) {
-  const [items, troubles] = [new Map(watched), troublesOf(causes)];
+  const [items, troubles] = [new Map(watched), troublesOf(watched, causes)];
   for (const item of watched.values()) {
-    const trouble = troubles.get(item.id) ?? (item.crashesUntil > now && "Crashed");
-    if (trouble && item.health !== "bad") items.set(item.id, { ...item, health: "bad", status: trouble });
+    const trouble = troubles.get(item.id);
+    if (item.health === "bad") continue;
+    if (item.crashesUntil > now && trouble?.health !== "bad") items.set(item.id, { ...item, health: "bad", status: "Crashed" });
+    else if (trouble) items.set(item.id, { ...item, ...trouble });
   }
   /** @type {Map<string, Group>} */
   const groups = new Map();
-  const rootOf = (/** @type {Item} */ item) => {
-    const owner = items.get(item.owner);
-    return owner && owner.kind !== "Node" ? (items.get(owner.owner) ?? owner) : item;
-  };
   const all = [...items.values()];
-  for (const item of all) if (rootOf(item) === item) groups.set(item.id, { ...item, pods: [] });
+  for (const item of all) if (rootOf(items, item) === item) groups.set(item.id, { ...item, pods: [] });
   const pods = all.filter((item) => item.kind === "Pod").sort(worstFirst);
   for (const pod of pods) {
-    const workload = groups.get(rootOf(pod).id);
+    const workload = groups.get(rootOf(items, pod).id);
     workload?.pods.push(pod);
     groups.get(idOf({ kind: "Node", name: pod.node }))?.pods.push(pod);
     if (workload && workload.kind !== "Pod") workload.restarts += pod.restarts;
@@ -221,7 +260,7 @@ export function clusterOf(watched, causes, now) {
   // A CronJob is as well as its newest Job.
   for (const job of all.filter((item) => item.kind === "Job").sort((left, right) => left.created - right.created)) {
     const [cronJob, own] = [groups.get(job.owner), items.get(job.owner)];
-    if (cronJob && own && own.health !== "bad")
+    if (cronJob && own && !troubles.has(own.id))
       Object.assign(cronJob, { health: job.health, status: job.health === "idle" ? own.status : job.status });
   }
   const sorted = [...groups.values()].sort(worstFirst);

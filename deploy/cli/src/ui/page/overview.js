@@ -3,9 +3,10 @@
 import { reason } from "./api.js";
 import { button, byId, clock, counted, list, make, roughly } from "./dom.js";
 import { link } from "./link.js";
-import { HEALTHS, idOf } from "./model.js";
-import { matching, nameIn, notes, nothing, Pages, status, title } from "./parts.js";
-import { amount, meter, nodeMeters, RESOURCES, requestOf, used } from "./usage.js";
+import { HEALTHS, idOf, workloadOf } from "./model.js";
+import { nameIn, notes, nothing, Pages, sorter, status, title } from "./parts.js";
+import { matching, sorted } from "./rows.js";
+import { amount, diskMeter, measureDisks, meter, nodeMeters, RESOURCES, requestOf, used } from "./usage.js";
 
 /**
  * @import {Change, Servers, Why} from "./api.js"
@@ -15,6 +16,18 @@ import { amount, meter, nodeMeters, RESOURCES, requestOf, used } from "./usage.j
 
 const PAGES = { problems: new Pages("more-problems", 10), nodes: new Pages("more-nodes", 12), workloads: new Pages("more-workloads", 60) };
 const DOTS = { node: 110, workload: 12 };
+/** The columns of the workloads, each with the classes of its cells and the value by which it sorts. @type {[string, string, (it: Group) => unknown][]} */
+const COLUMNS = [
+  ["Name", "", (it) => it.name],
+  ["Kind", "kind", (it) => it.kind],
+  ["Status", "", (it) => it.status],
+  ["Ready", "number", (it) => (it.wanted ? it.ready / it.wanted : null)],
+  ["Pods", "dots", (it) => it.pods.length],
+  ["CPU", "number usage", (it) => used(it.pods, "cpu")],
+  ["Memory", "number usage", (it) => used(it.pods, "memory")],
+  ["Image", "image", (it) => it.images[0]?.split("/").pop()],
+  ["Age", "number age", (it) => -it.created],
+];
 
 /** One square for each pod, or a bar of their shares where they are too many. @param {Health[]} healths @param {number} most */
 function dots(healths, most) {
@@ -72,25 +85,39 @@ function summary({ cluster, servers }) {
 }
 
 /** @param {View} view */
-function problems({ why, whyError, open, redraw }) {
+function problems({ cluster, why, whyError, open, redraw }) {
   const all = (why?.causes ?? []).map(({ reason, message, object, affected }, index) => {
-    return { id: String(index), reason, message, subjects: affected.length ? affected : [object] };
+    const origin = workloadOf(cluster.items, object);
+    const others = affected.filter((it) => idOf(it) !== idOf(origin));
+    // The origin may be an object that is missing.
+    const opens = cluster.items.has(idOf(origin)) ? origin : (affected[0] ?? origin);
+    return { id: String(index), reason, message, origin, others, opens };
   });
-  const causes = matching(all, link.filter, (it) => `${it.reason} ${it.message} ${it.subjects.map(idOf).join(" ")}`);
+  const causes = all.filter(({ reason, message, origin, others }) => {
+    const found = matching(
+      [origin, ...others],
+      link.filter,
+      (it) => `${reason} ${message} ${idOf(it)}`,
+      (it) => cluster.items.get(idOf(it))?.labels ?? {},
+    );
+    return found.length > 0;
+  });
   const failure = whyError && whyError.cause !== 403 && `The causes are unknown: ${reason(whyError)}`;
   byId("problems-section").hidden = causes.length === 0 && !why?.notes.length && !failure;
   list(
     byId("problems"),
     PAGES.problems.first(causes, all.length ? nothing(link.filter) : failure || "No cause was found.", redraw),
     (cause) => {
-      const { subjects, reason, message } = cause;
-      const who = subjects.slice(0, 3).map((it) => nameIn(title(it), it.namespace));
-      const rest = subjects.length > who.length && make("span", "faint", `and ${subjects.length - who.length} more`);
-      const heading = make("span", "who", make("span", "badge bad", reason), ...who, rest);
+      const { origin, others, opens, reason, message } = cause;
+      const who = others.slice(0, 3).map((it) => nameIn(title(it), it.namespace));
+      const rest = others.length > who.length && `and ${others.length - who.length} more`;
+      const heading = make("span", "who", make("span", "badge bad", reason), origin.name && nameIn(title(origin), origin.namespace));
+      const affected = who.length > 0 && make("span", "who affected faint", "affects", ...who, rest);
+      if (affected) heading.append(affected);
       return make(
         "li",
         "",
-        button("row problem", () => subjects[0] && open(subjects[0], "why"), heading, make("span", "message", message)),
+        button("row problem", () => open(opens, "why"), heading, make("span", "message", message)),
       );
     },
   );
@@ -99,7 +126,12 @@ function problems({ why, whyError, open, redraw }) {
 
 /** @param {"nodes" | "workloads"} name @param {Group[]} groups @param {View} view */
 function page(name, groups, { redraw }) {
-  const found = matching(groups, link.filter, (group) => [group, ...group.pods].map((it) => `${it.id} ${it.status}`).join(" "));
+  const found = matching(
+    groups,
+    link.filter,
+    (group) => [group, ...group.pods].map((it) => `${it.id} ${it.status}`).join(" "),
+    (group) => group.labels,
+  );
   return PAGES[name].first(found, nothing(link.filter), redraw);
 }
 
@@ -108,8 +140,10 @@ function nodes(view) {
   byId("nodes-section").hidden = view.cluster.nodes.length === 0;
   byId("nodes-scope").hidden = !link.namespace;
   const cards = page("nodes", view.cluster.nodes, view).map(({ pods, ...node }) => {
-    return { ...node, healths: pods.map((pod) => pod.health), meters: nodeMeters(node, pods), isSelected: node.id === view.selected };
+    const meters = [...nodeMeters(node, pods), ...diskMeter("overview", "Disk", node.id)];
+    return { ...node, healths: pods.map((pod) => pod.health), meters, isSelected: node.id === view.selected };
   });
+  measureDisks("overview", view.moment === null ? cards.map((node) => node.name) : []);
   list(byId("nodes"), cards, (node) =>
     button(
       `card node${node.isSelected ? " selected" : ""}`,
@@ -124,7 +158,10 @@ function nodes(view) {
 
 /** @param {View} view */
 function workloads(view) {
-  const rows = page("workloads", view.cluster.workloads, view).map(({ pods, ...workload }) => {
+  const headings = COLUMNS.map(([id, classes]) => ({ id, classes, order: link.sort }));
+  list(byId("workload-columns"), headings, ({ id, classes, order }) => sorter(id, order, view.go, classes));
+  const all = sorted(view.cluster.workloads, link.sort, (it, column) => COLUMNS.find(([name]) => name === column)?.[2](it));
+  const rows = page("workloads", all, view).map(({ pods, ...workload }) => {
     const age = roughly(view.now - workload.created);
     const usage = RESOURCES.map(([name]) => {
       const [use, requested] = [used(pods, name), requestOf(pods, name)];
@@ -132,6 +169,7 @@ function workloads(view) {
     });
     return { ...workload, age, usage, healths: pods.map((pod) => pod.health), isSelected: workload.id === view.selected };
   });
+  byId("workload-table").hidden = rows.length === 0;
   byId("usage-legend").hidden = !rows.some((row) => row.usage.flat().length);
   list(byId("workloads"), rows, (it) => {
     const row = button(

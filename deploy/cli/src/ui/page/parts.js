@@ -1,6 +1,6 @@
 // What several views have in common.
 
-import { button, byId, make, single } from "./dom.js";
+import { button, byId, list, make, single } from "./dom.js";
 
 /**
  * @import {Ref} from "./api.js"
@@ -25,14 +25,21 @@ export function title({ kind, resource, name }) {
   return `${kind.toLowerCase() || resource}/${name}`;
 }
 
-/** The items that have each word of the filter in their text. @template Item @param {Item[]} items @param {string} filter @param {(item: Item) => string} text */
-export function matching(items, filter, text) {
-  const words = filter.toLowerCase().split(/\s+/).filter(Boolean);
-  if (words.length === 0) return items;
-  return items.filter((item) => {
-    const own = text(item).toLowerCase();
-    return words.every((word) => own.includes(word));
-  });
+/** A column's heading, which sorts up, then down, and then not at all. @param {string} name @param {string} order @param {Go} go */
+export function sorter(name, order, go, classes = "") {
+  const next = order === name ? `-${name}` : order === `-${name}` ? "" : name;
+  return button(`sort ${direction(name, order)} ${classes}`, () => go({ sort: next }), name);
+}
+
+/** @param {string} name @param {string} order */
+function direction(name, order) {
+  return order === name ? "ascending" : order === `-${name}` ? "descending" : "none";
+}
+
+/** Draws the headings of a table. @param {string} id Of their row. @param {string[]} names @param {string} order @param {Go} go */
+export function headings(id, names, order, go) {
+  const items = names.map((name, index) => ({ id: String(index), name, ariaSort: direction(name, order) }));
+  list(byId(id), items, ({ name, ariaSort }) => Object.assign(make("th", "", sorter(name, order, go)), { ariaSort }));
 }
 
 /** A long list is drawn a page at a time. */

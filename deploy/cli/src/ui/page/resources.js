@@ -5,18 +5,22 @@ import { button, byId, list, make, single } from "./dom.js";
 import { allKinds, fromFullName, fullName } from "./kinds.js";
 import { link } from "./link.js";
 import { idOf } from "./model.js";
-import { matching, notes, nothing, Pages } from "./parts.js";
+import { headings, notes, nothing, Pages } from "./parts.js";
 import { Polled } from "./polled.js";
+import { matching, sorted } from "./rows.js";
+import { amount, RESOURCES, used } from "./usage.js";
 
 /**
  * @import {Table} from "./api.js"
- * @import {Kind} from "./model.js"
+ * @import {Cluster, Kind} from "./model.js"
  * @import {View} from "./parts.js"
+ * @typedef {{name: string, of: (row: Table["rows"][number]) => unknown}} Column
  */
 
-/** The larger read is for a filter, and for who has paged to the end of the smaller one. */
+/** The larger read is for a filter or an order, and for who has paged to the end of the smaller one. */
 const READS = { small: { limit: 500, every: 5000 }, large: { limit: 5000, every: 30000 } };
-const MAX_CELL = 300;
+const MAX_CELL = 1024;
+const EVENTS = ["events", "events.events.k8s.io"];
 /** These come first, in this order. Custom kinds follow, and then the other built-in ones, each under its API group. */
 const SECTIONS = {
   Workloads: ["pods", "deployments.apps", "statefulsets.apps", "daemonsets.apps", "jobs.batch", "cronjobs.batch"],
@@ -50,7 +54,7 @@ function menu({ go }) {
   list(byId("kinds"), items, ({ id, kinds, chosen }) => {
     const entry = (/** @type {Kind} */ it, /** @type {number} */ index) =>
       Object.assign(
-        button("", () => go({ kind: fullName(it), filter: "" }), it.kind),
+        button("", () => go({ kind: fullName(it), filter: "", sort: "" }), it.kind),
         { title: fullName(it), ariaCurrent: String(index === chosen) },
       );
     return make("div", "", make("h3", "", id), ...kinds.map(entry));
@@ -62,15 +66,41 @@ function text(cell) {
   return (typeof cell === "object" && cell ? JSON.stringify(cell) : String(cell ?? "")).slice(0, MAX_CELL);
 }
 
+/** Adds names to the server's columns, and what the page itself knows of pods and nodes. @param {string[]} served @param {boolean} hasNamespace @param {Cluster} cluster */
+function columnsOf(served, hasNamespace, { items }) {
+  /** @type {Column[]} */
+  const columns = served.map((name, index) => ({ name, of: (row) => row.cells[index] }));
+  // The name of an event says nothing, and its message needs the room.
+  if (!EVENTS.includes(link.kind)) columns.unshift({ name: "Name", of: (row) => row.name });
+  if (hasNamespace) columns.splice(1, 0, { name: "Namespace", of: (row) => row.namespace });
+  if (link.kind !== "pods" && link.kind !== "nodes") return columns;
+  const kind = link.kind === "pods" ? "Pod" : "Node";
+  const itemOf = (/** @type {Table["rows"][number]} */ { namespace, name }) => items.get(idOf({ kind, namespace, name }));
+  for (const [resource, name] of RESOURCES) {
+    /** @type {Column["of"]} */
+    const of = (row) => {
+      const use = used([itemOf(row) ?? []].flat(), resource);
+      return use === null ? "" : amount(resource, use);
+    };
+    columns.push({ name, of });
+  }
+  if (kind === "Pod") columns.push({ name: "Node", of: (row) => itemOf(row)?.node });
+  columns.push({ name: "Address", of: (row) => itemOf(row)?.address });
+  return columns;
+}
+
 /** @param {View} view */
 export function draw(view) {
-  const { cluster, moment, selected, open, redraw } = view;
+  const { cluster, moment, selected, open, go, redraw } = view;
   menu(view);
   const wanted = fromFullName(link.kind);
   const { kind = link.kind, isNamespaced = true } = allKinds().find((it) => fullName(it) === link.kind) ?? {};
   if (shownKind !== link.kind) [shownKind, pages.shown] = [link.kind, pages.size];
+  const isOfEvents = EVENTS.includes(link.kind);
+  const order = link.sort || (isOfEvents ? "Last Seen" : "");
   const isLarge =
-    (link.filter || pages.shown >= READS.small.limit) && (table.value?.hasMore || Number(table.value?.rows.length) > READS.small.limit);
+    (link.filter || order || pages.shown >= READS.small.limit) &&
+    (table.value?.hasMore || Number(table.value?.rows.length) > READS.small.limit);
   const { limit, every } = isLarge ? READS.large : READS.small;
   const query = { ...wanted, namespace: link.namespace, at: timestamp(moment) };
   const load = async (/** @type {AbortSignal} */ signal) => ({
@@ -79,29 +109,41 @@ export function draw(view) {
   });
   table.poll(JSON.stringify(query), limit > (table.value?.limit ?? limit) ? 0 : moment === null ? every : Infinity, load, redraw);
 
-  const { columns = [], rows = [], hasMore = false } = table.value ?? {};
-  const found = matching(rows, link.filter, (row) => [row.namespace, row.name, ...row.cells.map(text)].join(" "));
+  const { columns: served = [], rows = [], hasMore = false } = table.value ?? {};
+  const columns = columnsOf(served, isNamespaced && !link.namespace, cluster);
+  const cellsOf = (/** @type {Table["rows"][number]} */ row) => columns.map((column) => text(column.of(row)));
+  const kept = matching(rows, link.filter, (row) => cellsOf(row).join(" "), isOfEvents ? undefined : (row) => row.labels ?? {});
+  // Ages are rounded, so among events of one age the last write comes first.
+  const before = isOfEvents ? sorted(kept, "-revision", (row) => row.revision) : kept;
+  const found = sorted(before, order, (row, name) => text(columns.find((it) => it.name === name)?.of(row)));
   const note = table.error ? reason(table.error) : table.value ? nothing(link.filter) : "Loading…";
-  const items = pages.first(found, note, redraw).map(({ namespace, name, cells }) => {
-    const ref = { kind, ...wanted, namespace, name };
+  const items = pages.first(found, note, redraw).map((row) => {
+    const ref = { kind, ...wanted, namespace: row.namespace, name: row.name };
     const id = idOf(ref);
-    return { id, ref, cells: cells.map(text), trouble: cluster.troubles.get(id), isSelected: id === selected };
+    const failure = cluster.items.get(id)?.health === "bad" && cluster.items.get(id)?.status;
+    return { id, ref, failure, cells: cellsOf(row), trouble: cluster.troubles.get(id), isSelected: id === selected };
   });
   const count = table.value && `${rows.length.toLocaleString()}${hasMore ? "+" : ""}`;
   single(byId("kind-title"), [kind, link.kind, count], () =>
     make("h2", "", kind, make("span", "faint", [link.kind, count].filter(Boolean).join(" · "))),
   );
   byId("table").hidden = items.length === 0;
-  const heads = ["Name", ...(isNamespaced ? ["Namespace"] : []), ...columns];
-  single(byId("columns"), heads, () => make("tr", "", ...heads.map((name) => make("th", "", name))));
-  list(byId("rows"), items, ({ ref, cells, trouble, isSelected }) => {
+  byId("table").classList.toggle("events", isOfEvents);
+  headings(
+    "columns",
+    columns.map((column) => column.name),
+    order,
+    go,
+  );
+  list(byId("rows"), items, ({ ref, failure, cells: [first, ...cells], trouble, isSelected }) => {
     const name = button(
       `name${isSelected ? " selected" : ""}`,
-      () => open(ref, trouble ? "why" : link.object ? link.tab : "yaml"),
-      ref.name,
+      () => open(ref, link.object ? link.tab : trouble || failure ? "why" : "summary"),
+      first,
     );
-    const first = make("td", "", name, trouble && make("span", "badge bad", trouble));
-    return make("tr", "", first, ref.namespace && make("td", "faint", ref.namespace), ...cells.map((cell) => make("td", "", cell)));
+    const badge = trouble && make("span", `badge ${trouble.health}`, trouble.status);
+    const others = cells.map((cell) => make("td", cell === failure ? "failed" : isOfEvents && cell === "Warning" ? "warning" : "", cell));
+    return make("tr", "", make("td", "", make("span", "who", name, badge)), ...others);
   });
-  notes("rows-notes", hasMore ? [`Only the first ${rows.length.toLocaleString()} were read.`] : []);
+  notes("rows-notes", hasMore ? [`Only the first ${rows.length.toLocaleString()} by name were read, filtered and sorted.`] : []);
 }

@@ -1,9 +1,10 @@
-// What the tabs of an object show: why, trace, history, pods, events and YAML.
+// What the tabs of an object show: summary, why, trace, history, pods, events and YAML.
 
-import { get, request, timestamp } from "./api.js";
+import { get, reason, request, timestamp } from "./api.js";
 import { button, clock, counted, fill, make, placed } from "./dom.js";
-import { collection, named } from "./kinds.js";
+import { collection, fullName, named } from "./kinds.js";
 import { status, title } from "./parts.js";
+import { summaryOf } from "./summary.js";
 import { amount, RESOURCES, used } from "./usage.js";
 import { linesOf, parse } from "./yaml.js";
 
@@ -11,15 +12,47 @@ import { linesOf, parse } from "./yaml.js";
  * @import {Change, Field, History, Ref, Span, Why} from "./api.js"
  * @import {Item, Raw} from "./model.js"
  * @typedef {{ref: Ref, pods: Item[], moment: number | null, signal: AbortSignal, open: import("./parts.js").Open,
- *   travel: (time: number) => void}} Subject
+ *   go: import("./link.js").Go, travel: (time: number) => void}} Subject
  */
 
+const MAX_FACTS = 100;
 const MAX_SPANS = 300;
 const MAX_FIELDS = 14;
 const MAX_PODS = 200;
 const MAX_EVENTS = 200;
 const PODS_WITH_EVENTS = 5;
 const MAX_COLOURED_LINES = 5000;
+
+/** Returns a Service's EndpointSlices, or why they cannot be read. @param {Subject} subject @returns {Promise<Raw[] | string>} */
+async function slicesOf({ ref, moment, signal }) {
+  if (moment !== null) return "Go back to Live for the endpoints.";
+  const path = collection("/apis/discovery.k8s.io/v1", ref.namespace, "endpointslices");
+  return get(path, { labelSelector: `kubernetes.io/service-name=${ref.name}` }, signal).then((list) => list.items, reason);
+}
+
+/** @param {Subject} subject */
+export async function summary(subject) {
+  const { ref, moment, signal, open, go } = subject;
+  const [kind, object] = [fullName(named(ref)), await get("/object", { ...named(ref), at: timestamp(moment) }, signal)];
+  const sections = summaryOf(object, kind === "services" ? await slicesOf(subject) : []).map(({ title, facts }) => {
+    const rows = facts
+      .slice(0, MAX_FACTS)
+      .flatMap(({ name, value, ref, health }) => [
+        make("dt", "", health ? status(health, name) : name),
+        make("dd", "", ref ? button("link", () => open(ref), value) : value),
+      ]);
+    const rest = facts.length > MAX_FACTS && make("p", "faint", `And ${facts.length - MAX_FACTS} more.`);
+    return make("section", "", title && make("h3", "", title), make("dl", "", ...rows), rest);
+  });
+  const filters = Object.entries(object.metadata.labels ?? {}).map((pair) => pair.join("="));
+  const labels = filters.map((filter) => button("badge", () => go({ view: "resources", kind, filter, sort: "" }), filter));
+  return make(
+    "div",
+    "summary",
+    ...sections,
+    labels.length > 0 && make("section", "", make("h3", "", "Labels"), make("p", "labels", ...labels)),
+  );
+}
 
 /** @param {Subject} subject */
 export async function why({ ref, signal, open }) {
@@ -37,7 +70,6 @@ export async function why({ ref, signal, open }) {
     return make(
       "article",
       "cause",
-      steps.length > 1 && make("ol", "chain", ...steps),
       make(
         "div",
         "verdict",
@@ -46,6 +78,7 @@ export async function why({ ref, signal, open }) {
         ...cause.details.map((it) => make("p", "faint", it)),
       ),
       cause.log.length > 0 && make("pre", "", cause.log.join("\n")),
+      steps.length > 1 && make("ol", "chain", ...steps),
       make("div", "advice", make("h3", "", "What to do"), make("p", "", cause.next)),
     );
   });
@@ -189,7 +222,7 @@ export async function pods({ pods, open }) {
       const use = used([pod], name);
       return use !== null && amount(name, use);
     });
-    const notes = [pod.node, pod.restarts > 0 && counted(pod.restarts, "restart")];
+    const notes = [pod.node, pod.address, pod.restarts > 0 && counted(pod.restarts, "restart")];
     const faint = [notes, usage].map((words) => make("span", "faint", words.filter(Boolean).join(" · ")));
     return make(
       "li",

@@ -1,4 +1,4 @@
-// What nodes and pods really use, from the metrics API, beside what they request.
+// What nodes and pods really use, from the metrics API and the nodes' summaries, beside what they request.
 
 import { get } from "./api.js";
 import { make, placed } from "./dom.js";
@@ -10,6 +10,9 @@ import { Polled } from "./polled.js";
 
 const ROOT = "/apis/metrics.k8s.io/v1beta1";
 const MEASURE_EVERY = 10000;
+const MEASURE_DISKS_EVERY = 60000;
+/** `keelson ui` asks no more nodes at once. */
+const MAX_NODES = 64;
 /** Where there are more, only the pods of the selected object's namespace are measured, if these are fewer. */
 const MAX_PODS = 2000;
 export const RESOURCES = /** @type {const} */ ([
@@ -44,6 +47,28 @@ export function measure({ nodes, pods }, namespace, ofSelected, isLive) {
 export function used(items, name) {
   const known = items.flatMap(({ kind, id }) => measured[kind === "Node" ? "Node" : "Pod"].value?.get(id)?.[name] ?? []);
   return known.length ? known.reduce((sum, it) => sum + it) : null;
+}
+
+/** By ID. @type {Record<"overview" | "details", Polled<Map<string, {used: number, available: number}>>>} */
+const disks = { overview: new Polled(), details: new Polled() };
+
+/** A node walks its pods' directories for this, so only the nodes that a part of the page shows are asked. @param {keyof disks} part @param {string[]} names */
+export function measureDisks(part, names) {
+  const nodes = [...new Set(names.filter(Boolean))].slice(0, MAX_NODES).sort().join(" ");
+  disks[part].poll(nodes, MEASURE_DISKS_EVERY, async (signal) => {
+    /** @type {(import("./api.js").Ref & {used: number, available: number})[]} */
+    const sizes = nodes ? await get("/disks", { nodes }, signal) : [];
+    return new Map(sizes.map((it) => [idOf(it), it]));
+  });
+}
+
+/** Returns no meter if the object was not measured. @param {keyof disks} part @param {string} label @param {string} id @returns {Meter[]} */
+export function diskMeter(part, label, id) {
+  const disk = disks[part].value?.get(id);
+  if (!disk) return [];
+  const share = Math.round((100 * disk.used) / (disk.used + disk.available || 1)) / 100;
+  const [figure, beside] = [`${amount("memory", disk.used)} used`, ` · ${amount("memory", disk.available)} free`];
+  return [{ label, used: share, requested: 0, isTight: share > 0.85, figure, beside }];
 }
 
 /** In kubectl's units. @param {keyof Amounts} name @param {number} value */
