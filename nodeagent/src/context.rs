@@ -1,9 +1,9 @@
 //! What every part of the agent works with: the cluster, the runtime, and the node's own facts.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
-use k8s_openapi::api::core::v1::Service;
+use k8s_openapi::api::core::v1::{Node, Service};
 use keelson_client::Client;
 use keelson_client::events::EventRecorder;
 use keelson_client::informer::Informer;
@@ -39,6 +39,12 @@ pub struct Context {
     pub(crate) lacks_inodes: Arc<AtomicBool>,
     /// Every new pod gets a pause container.
     pub(crate) pause_containers: bool,
+    /// The cluster's Nodes, once the agent watches them.
+    pub(crate) nodes: Option<Informer<Node>>,
+    /// The value of `--pod-mtu`.
+    pub(crate) max_pod_mtu: Option<u32>,
+    /// The MTU that a new pod gets. It is zero unless the agent's own CNI configuration is in force.
+    pub(crate) pod_mtu: Arc<AtomicU32>,
 }
 
 pub struct Parts {
@@ -76,6 +82,9 @@ impl Context {
             provision: Arc::default(),
             lacks_inodes: Arc::default(),
             pause_containers: false,
+            nodes: None,
+            max_pod_mtu: None,
+            pod_mtu: Arc::default(),
         }
     }
 

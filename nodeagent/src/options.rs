@@ -167,6 +167,10 @@ pub struct Options {
     /// network is left to another plugin: the agent writes no configuration, and makes no routes to other nodes.
     #[arg(long, default_value = "cnio0")]
     pub cni_bridge: String,
+    /// Upper limit on the MTU of new pods and of the tunnel, for a network that carries less than the node's interface says.
+    /// With IPv6, a value below 1280 counts as 1280.
+    #[arg(long, value_parser = clap::value_parser!(u32).range(576..=9000))]
+    pub pod_mtu: Option<u32>,
     /// Traffic from pods to this range is not masqueraded. Set it to the controllers' --cluster-cidr: pods get addresses of
     /// a second family only if it has a range of that family.
     #[arg(long, default_value = "10.244.0.0/16")]

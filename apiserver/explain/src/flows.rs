@@ -24,7 +24,10 @@ const MAX_FLOWS: usize = 2000;
 const HOUR: i64 = 3600;
 
 #[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
 pub struct Report {
+    /// All nodes have counted for this long, up to the hour that they remember.
+    counted_seconds: i64,
     flows: Vec<Flow>,
     notes: Vec<String>,
     /// For who makes policies of the flows.
@@ -80,18 +83,20 @@ pub async fn flows(
         } else if !view.may_observe("") {
             view.note("Only namespaces in which you may list pods and read their logs are shown.");
         }
-        let traffic = nodes::observe(view, namespace, true).traffic;
-        Ok(Report {
-            flows: by_workload(view, &traffic),
-            warnings: young(view, namespace, &traffic),
-            notes: view.notes(),
-        })
+        let seen = nodes::observe(view, namespace, true);
+        let counted_seconds = seen.counted_seconds.map_or(HOUR, i64::from).min(HOUR);
+        let mut warnings = young(view, namespace, &seen.traffic, counted_seconds);
+        if counted_seconds < HOUR {
+            let time = duration(counted_seconds);
+            warnings.push(format!("A node has counted connections for only {time}: earlier ones are not known."));
+        }
+        Ok(Report { counted_seconds, flows: by_workload(view, &seen.traffic), warnings, notes: view.notes() })
     })
     .await
 }
 
 /// The connections of a pod go with it, so those of a workload are known only as far back as its oldest pod.
-fn young(view: &View, namespace: &str, all: &[Traffic]) -> Vec<String> {
+fn young(view: &View, namespace: &str, all: &[Traffic], counted_seconds: i64) -> Vec<String> {
     let pods = all.iter().flat_map(|it| [&it.client, &it.server]).filter_map(Party::pod);
     let pods: HashMap<&str, &Value> =
         pods.filter(|pod| meta::namespace(pod) == namespace).map(|pod| (meta::uid(pod), pod)).collect();
@@ -106,7 +111,7 @@ fn young(view: &View, namespace: &str, all: &[Traffic]) -> Vec<String> {
             duration(age)
         )
     };
-    oldest.into_iter().filter(|(_, age)| *age < HOUR).map(warning).collect()
+    oldest.into_iter().filter(|(_, age)| *age < counted_seconds).map(warning).collect()
 }
 
 fn by_workload(view: &View, all: &[Traffic]) -> Vec<Flow> {

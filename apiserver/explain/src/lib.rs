@@ -10,6 +10,7 @@ mod budgets;
 mod flows;
 mod memory;
 mod objects;
+mod paths;
 mod plan;
 mod policies;
 mod trace;

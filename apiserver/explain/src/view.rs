@@ -9,6 +9,7 @@ pub mod agent;
 pub mod history;
 pub mod nodes;
 pub mod parties;
+pub mod paths;
 mod reader;
 mod sealed;
 pub mod servers;

@@ -4,12 +4,15 @@ use std::time::Duration;
 
 use keelson_wire::etcdserverpb::{Member, MemberListRequest, StatusRequest};
 use keelson_wire::etcdserverpb::{cluster_client::ClusterClient, maintenance_client::MaintenanceClient};
+use keelson_wire::paths::{MemberProbeRequest, Path, member_paths_client::MemberPathsClient};
 use serde::Serialize;
 use tokio::time::timeout;
 
 use super::{Error, Store};
 
 const TIMEOUT: Duration = Duration::from_secs(2);
+/// A member tries its peers for two and a half seconds.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(4);
 
 #[derive(Serialize)]
 pub struct MemberStatus {
@@ -23,11 +26,34 @@ pub struct MemberStatus {
 }
 
 impl Store {
-    pub async fn members(&self) -> Result<Vec<MemberStatus>, Error> {
+    async fn list_members(&self) -> Result<Vec<Member>, Error> {
         let mut client = ClusterClient::new(self.endpoints.connect().await?.channel);
         let listed = timeout(TIMEOUT, client.member_list(MemberListRequest { linearizable: false })).await;
         let listed = listed.map_err(|_| Error::TimedOut)?.map_err(|status| Error::from_status(&status))?;
-        let members = listed.into_inner().members.into_iter().map(|member| self.ask(member));
+        Ok(listed.into_inner().members)
+    }
+
+    /// Has each member connect to the others. Paths to a member that does not respond are left out, because it may be down.
+    #[doc(hidden)]
+    pub async fn member_paths(&self) -> Vec<Path> {
+        let members = self.list_members().await.ok().filter(|members| members.len() > 1).unwrap_or_default();
+        let probes = members.into_iter().map(|member| async move {
+            let url = member.client_ur_ls.first()?.trim_start_matches(keelson_wire::WITNESS_SCHEME);
+            let mut client = MemberPathsClient::new(timeout(TIMEOUT, self.endpoints.dial(url)).await.ok()?.ok()?);
+            let response = timeout(PROBE_TIMEOUT, client.probe(MemberProbeRequest {})).await.ok()?.ok()?;
+            Some((member.name, response.into_inner().paths))
+        });
+        let responses: Vec<_> = futures::future::join_all(probes).await.into_iter().flatten().collect();
+        let mut all = Vec::new();
+        for (from, paths) in &responses {
+            let to_running = paths.iter().filter(|path| responses.iter().any(|(name, _)| *name == path.to));
+            all.extend(to_running.map(|path| Path { from: from.clone(), ..path.clone() }));
+        }
+        all
+    }
+
+    pub async fn members(&self) -> Result<Vec<MemberStatus>, Error> {
+        let members = self.list_members().await?.into_iter().map(|member| self.ask(member));
         let mut members = futures::future::join_all(members).await;
         members.sort_by(|left, right| left.name.cmp(&right.name));
         Ok(members)

@@ -197,7 +197,7 @@ async fn act(action: Action) -> Result<()> {
         Action::Logs(it) => logs::logs(&layout(it.cluster)?, &it.options).await,
         Action::Restart { location, component } => restart::restart(&layout(location)?, &component).await,
         Action::Config(location) => config::show(&layout(location)?),
-        Action::Doctor(location) => doctor::doctor(&layout(location)?, &machine::binaries(None)?),
+        Action::Doctor(location) => doctor::doctor(&layout(location)?, &machine::binaries(None)?).await,
         Action::Check(it) => check::check(&layout(it.cluster)?, &it.options).await,
         Action::Why(it) => remote::why(&it.cluster, &it.options).await,
         Action::Plan(it) => plan::plan(&it.cluster.remote(), it.options.action).await,

@@ -9,7 +9,7 @@ use keelson_nftables::conntrack::{self, Flow, Which};
 use keelson_nftables::{Error, IpVersion, Table};
 use keelson_process::local_socket;
 use keelson_wire::observation::connection::Outcome;
-use keelson_wire::observation::{Connection, Observations, ObserveRequest, SOCKET, Seen};
+use keelson_wire::observation::{Connection, Observations, ObserveRequest, SOCKET, Seen, TRIAL_PORTS};
 use prost::Message as _;
 
 use crate::dns::Failures;
@@ -52,6 +52,7 @@ pub fn connections(ranges: &[IpNet], wants_flows: bool) -> Result<Observations, 
     for pods in ranges {
         let version = IpVersion::of(pods.addr());
         let of_services = Table::new(version.family(), services::TABLE);
+        seen.counted_seconds = seen.counted_seconds.into_iter().chain([tallies::counted_seconds(&of_services)?]).min();
         let mut sets = vec![
             (of_services.clone(), tallies::NO_ENDPOINT, Outcome::NoEndpoint),
             (of_services.clone(), tallies::REFUSED, Outcome::Refused),
@@ -100,7 +101,8 @@ fn count(pods: IpNet, which: Which, mut is_wanted: impl FnMut(&Flow) -> bool) ->
     conntrack::visit(IpVersion::of(pods.addr()).family(), which, |flow| {
         let key = key(flow);
         let has_room = counts.len() < MAX_TRACKED || counts.contains_key(&key);
-        if has_room && key.3 != 0 && (pods.contains(&key.0) || pods.contains(&key.1)) && is_wanted(flow) {
+        let is_trial = pods.contains(&key.0) && TRIAL_PORTS.contains(&flow.client.port());
+        if has_room && !is_trial && key.3 != 0 && (pods.contains(&key.0) || pods.contains(&key.1)) && is_wanted(flow) {
             *counts.entry(key).or_default() += 1;
         }
     })?;

@@ -1,6 +1,7 @@
 //! Keeps the node's part of the pod network: its own subnet, and the ways to the pods of other nodes.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ipnet::IpNet;
@@ -19,6 +20,8 @@ use crate::context::Context;
 #[doc(hidden)]
 pub use crate::released::run_network as run;
 
+/// The kernel takes IPv6 away from an interface with a smaller MTU.
+const MIN_IPV6_MTU: u32 = 1280;
 const RETRY: Duration = Duration::from_secs(5);
 /// Who changes one link or route changes more.
 const SETTLE: Duration = Duration::from_millis(100);
@@ -171,15 +174,22 @@ impl Follower {
             self.wanted.set(&key.name, &self.ways_to(node));
         }
         let wanted = self.wanted.all();
+        let floor = if subnets.iter().any(|subnet| subnet.addr().is_ipv6()) { MIN_IPV6_MTU } else { 0 };
+        let limit = self.context.max_pod_mtu.map(|limit| limit.max(floor));
         if !subnets.is_empty() {
-            self.configure(&subnets, routes::pod_mtu_by(&self.uplinks, &wanted));
+            self.configure(&subnets, routes::pod_mtu_by(&self.uplinks, &wanted).into_iter().chain(limit).min());
         }
-        self.kernel.apply_for(&wanted, self.uplinks.first(), &subnets).await
+        // Running pods keep their MTU, but learn the tunnel's by ICMP.
+        let uplink = self.uplinks.first().map(|uplink| uplink.narrowed(limit.unwrap_or(u32::MAX)));
+        self.kernel.apply_for(&wanted, uplink.as_ref(), &subnets).await
     }
 
     /// Gives the node's pods their addresses in its subnets, also when those are others than before.
     fn configure(&self, subnets: &[IpNet], mtu: Option<u32>) {
-        match cni_config::keep_for(&self.network, &self.pods, subnets, mtu) {
+        let outcome = cni_config::keep_for(&self.network, &self.pods, subnets, mtu);
+        let own_mtu = mtu.filter(|_| !matches!(outcome, Ok(Outcome::Foreign)));
+        self.context.pod_mtu.store(own_mtu.unwrap_or(0), Ordering::Relaxed);
+        match outcome {
             Ok(Outcome::Foreign) => return,
             Ok(Outcome::Kept) => {}
             Ok(Outcome::Written(path)) => {

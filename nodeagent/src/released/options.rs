@@ -32,6 +32,7 @@ macro_rules! options {
                     default_reserved_memory: None,
                     fencing_watchdog: None,
                     pause_containers: false,
+                    pod_mtu: None,
                     volume_move_rate: crate::options::VOLUME_MOVE_RATE.parse().expect("it is a quantity"),
                     enforce_node_allocatable: vec!["pods".to_owned()],
                     $($field: options.$field,)*

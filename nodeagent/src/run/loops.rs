@@ -43,9 +43,10 @@ pub struct Loops {
 
 impl Loops {
     /// Starts watching the Nodes. Nothing else runs before [`Loops::run`].
-    pub fn new(options: Options, budget: Budget, context: Context) -> Loops {
+    pub fn new(options: Options, budget: Budget, mut context: Context) -> Loops {
         let without_images = InformerOptions::default().transform(forget_images);
         let nodes = Informer::start(&context.client, without_images, &context.process.shutdown);
+        context.nodes = Some(nodes.clone());
         Loops { options, budget, context, nodes, directory: Directory::default(), status_changed: Arc::default() }
     }
 

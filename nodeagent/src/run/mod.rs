@@ -116,6 +116,7 @@ fn create_context(
         runtime,
     });
     context.pause_containers = options.pause_containers;
+    context.max_pod_mtu = options.pod_mtu;
     Ok(context)
 }
 

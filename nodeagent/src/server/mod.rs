@@ -9,6 +9,7 @@ mod log_format;
 mod logs;
 mod observer;
 mod pages;
+mod paths;
 mod port_forward;
 mod quota;
 mod serve;

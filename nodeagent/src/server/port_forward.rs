@@ -6,12 +6,15 @@ use std::fs::File;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream as BlockingStream};
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::Stream;
 use keelson_wire::node::{PortForwardInput, PortForwardOutput, port_forward_input, port_forward_output};
+use keelson_wire::observation::TRIAL_PORTS;
 use nix::sched::{CloneFlags, setns};
+use socket2::{Domain, Socket, Type};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
@@ -34,7 +37,6 @@ struct Target {
     /// Tried in this order; the loopback if there are none.
     addresses: Vec<IpAddr>,
     port: u16,
-    timeout: Duration,
 }
 
 type Sink = mpsc::Sender<Result<PortForwardOutput, Status>>;
@@ -78,8 +80,7 @@ async fn serve(
                 };
                 let (data, pieces) = mpsc::channel(PIECES);
                 connections.insert(number, data);
-                let target =
-                    Target { netns: sandbox.netns.clone(), addresses: addresses.clone(), port, timeout: TIMEOUT };
+                let target = Target { netns: sandbox.netns.clone(), addresses: addresses.clone(), port };
                 let sink = sink.clone();
                 tokio::spawn(async move {
                     let _permit = permit;
@@ -151,17 +152,35 @@ async fn forward(target: Target, number: u32, mut pieces: mpsc::Receiver<Bytes>,
     }
 }
 
-/// From the network namespace to any address.
+/// Connects from the network namespace to any address, from a port whose connections are not counted as the pod's flows.
 pub async fn dial(netns: PathBuf, to: SocketAddr, timeout: Duration) -> io::Result<TcpStream> {
-    connect(Target { netns: Some(netns), addresses: vec![to.ip()], port: to.port(), timeout }).await
+    // The ports take turns, because conntrack would send a second attempt to the endpoint of an unanswered first one.
+    static TURN: AtomicUsize = AtomicUsize::new(0);
+    on_own_thread(move || {
+        setns(File::open(netns)?, CloneFlags::CLONE_NEWNET)?;
+        let socket = Socket::new(Domain::for_address(to), Type::STREAM, None)?;
+        let any: IpAddr = if to.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+        let first = TURN.fetch_add(1, Ordering::Relaxed) % TRIAL_PORTS.len();
+        let mut ports = TRIAL_PORTS.skip(first).chain(TRIAL_PORTS);
+        ports.find(|port| socket.bind(&SocketAddr::new(any, *port).into()).is_ok()).ok_or(io::ErrorKind::AddrInUse)?;
+        // A reset frees the port at once, where TIME_WAIT would hold it for a minute.
+        socket.set_linger(Some(Duration::ZERO))?;
+        socket.connect_timeout(&to.into(), timeout)?;
+        Ok(socket.into())
+    })
+    .await
 }
 
 async fn connect(target: Target) -> io::Result<TcpStream> {
+    on_own_thread(move || connect_within(&target)).await
+}
+
+async fn on_own_thread(open: impl FnOnce() -> io::Result<BlockingStream> + Send + 'static) -> io::Result<TcpStream> {
     // A thread of its own: it changes its network namespace and must never be given other work.
     let (done, connected) = tokio::sync::oneshot::channel();
     std::thread::Builder::new().name("port-forward".to_owned()).spawn(move || {
         // The caller may have stopped waiting.
-        let _ = done.send(connect_within(&target));
+        let _ = done.send(open());
     })?;
     let stream = connected.await.map_err(io::Error::other)??;
     stream.set_nonblocking(true)?;
@@ -173,7 +192,6 @@ fn connect_within(target: &Target) -> io::Result<BlockingStream> {
         setns(File::open(netns)?, CloneFlags::CLONE_NEWNET)?;
     }
     let addresses = if target.addresses.is_empty() { &LOOPBACK[..] } else { &target.addresses };
-    let connect =
-        |address: &IpAddr| BlockingStream::connect_timeout(&SocketAddr::new(*address, target.port), target.timeout);
+    let connect = |address: &IpAddr| BlockingStream::connect_timeout(&SocketAddr::new(*address, target.port), TIMEOUT);
     connect(&addresses[0]).or_else(|error| addresses[1..].iter().find_map(|next| connect(next).ok()).ok_or(error))
 }

@@ -16,6 +16,7 @@ use keelson_process::{BoxError, Shutdown};
 use keelson_wire::node::inspection_server::{self, InspectionServer};
 use keelson_wire::node::node_server::NodeServer;
 use keelson_wire::observation::observer_server::{self, ObserverServer};
+use keelson_wire::paths::node_paths_server::{self, NodePathsServer};
 use keelson_wire::volumes::moves_server::{self, MovesServer};
 use keelson_wire::volumes::volumes_server::{self, VolumesServer};
 use tokio::task::JoinSet;
@@ -105,6 +106,7 @@ async fn respond(
             let Ok(response) = match name {
                 Some(inspection_server::SERVICE_NAME) => InspectionServer::from_arc(service).call(request).await,
                 Some(observer_server::SERVICE_NAME) => ObserverServer::from_arc(service).call(request).await,
+                Some(node_paths_server::SERVICE_NAME) => NodePathsServer::from_arc(service).call(request).await,
                 Some(volumes_server::SERVICE_NAME) => VolumesServer::from_arc(service).call(request).await,
                 _ => NodeServer::from_arc(service).call(request).await,
             };

@@ -42,6 +42,16 @@ pub mod observation {
 
     /// Where the node proxy and the gateway are asked, in the runtime directory of each.
     pub const SOCKET: &str = "seen.sock";
+
+    /// `keelson why --try` and `keelson doctor` connect from these ports of a pod, so that no node counts the connection as the pod's.
+    /// A packet mark would not leave the pod's network namespace. The ports lie just above Linux's ephemeral range.
+    pub const TRIAL_PORTS: std::ops::RangeInclusive<u16> = 61_008..=61_023;
+}
+
+/// Internal to Keelson: probes of the network between machines.
+#[doc(hidden)]
+pub mod paths {
+    tonic::include_proto!("keelson.paths.v1");
 }
 
 /// Metadata of a call of PortForward, once for each address of the pod: connections go there, and not to its loopback.

@@ -18,7 +18,7 @@ use crate::rejection::Rejection;
 pub struct Cluster(pub Arc<Requests>);
 
 impl Cluster {
-    fn members(&self) -> Vec<Member> {
+    pub(super) fn members(&self) -> Vec<Member> {
         let state = self.0.machine().state();
         let member = |(id, peer, is_learner): (u64, crate::raft::Peer, bool)| {
             let attributes = state.members.get(&id);

@@ -9,6 +9,7 @@ mod kv;
 mod lease;
 mod listen;
 mod maintenance;
+mod paths;
 mod pipeline;
 mod requests;
 mod services;

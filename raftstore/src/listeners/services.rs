@@ -9,6 +9,7 @@ use keelson_wire::etcdserverpb::kv_server::{self, KvServer};
 use keelson_wire::etcdserverpb::lease_server::{self, LeaseServer};
 use keelson_wire::etcdserverpb::maintenance_server::{self, MaintenanceServer};
 use keelson_wire::etcdserverpb::watch_server::{self, WatchServer};
+use keelson_wire::paths::member_paths_server::{self, MemberPathsServer};
 use keelson_wire::store::store_server::{self, StoreServer};
 use tonic::Status;
 use tonic_health::pb::health_server::{self, HealthServer};
@@ -93,6 +94,9 @@ impl Handler for Services {
             lease_server::SERVICE_NAME => all.lease.clone().call(request),
             cluster_server::SERVICE_NAME => all.cluster.clone().call(request),
             maintenance_server::SERVICE_NAME => all.maintenance.clone().call(request),
+            member_paths_server::SERVICE_NAME => {
+                MemberPathsServer::new(cluster::Cluster(all.requests.clone())).call(request)
+            }
             health_server::SERVICE_NAME => all.health.clone().call(request),
             _ => Box::pin(async { Ok(Status::unimplemented("").into_http()) }),
         }

@@ -35,6 +35,7 @@ mod one_node;
 mod operations;
 mod operator;
 mod other_plugins;
+mod paths;
 mod pods;
 mod policies;
 mod readme;
@@ -123,7 +124,7 @@ pub fn long() -> Vec<Scenario<World>> {
         .chain(liveness::LONG)
         .chain(hangs::LONG)
         .chain(incarnations::LONG)
-        .chain([store_power::LONG, tenfold::LONG])
+        .chain([paths::LONG, store_power::LONG, tenfold::LONG])
         .chain(disks::LONG)
         .collect()
 }

@@ -43,6 +43,8 @@ pub struct OfNodes {
     pub traffic: Vec<Traffic>,
     /// Those that found no rule are of anybody's hosts.
     pub responses: Vec<Response>,
+    /// The shortest time for which one of the nodes has counted flows.
+    pub counted_seconds: Option<u32>,
     /// By node and UID: a node is believed only about its own pods.
     pods: HashMap<(String, String), OfPod>,
 }
@@ -69,6 +71,7 @@ pub fn observe(view: &View, namespace: &str, flows: bool) -> OfNodes {
     let is_wanted = |own: &str| (namespace.is_empty() || own == namespace) && view.may_observe(own);
     for (node, seen) in ask(view, ObserveRequest { namespace: namespace.to_owned(), flows }) {
         names.push(node.clone());
+        all.counted_seconds = all.counted_seconds.into_iter().chain(seen.counted_seconds).min();
         for it in seen.connections {
             let (Ok(client), Ok(server), Some(seen)) = (it.client.parse(), it.server.parse(), it.seen) else {
                 continue;

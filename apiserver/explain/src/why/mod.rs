@@ -57,7 +57,7 @@ use tokio::runtime::Handle;
 
 use super::Explain;
 use super::advisers::Adviser;
-use super::objects::{NODES, PODS, Ref, counted, group_and_kind, is_leaving};
+use super::objects::{NODES, PODS, Ref, counted, group_and_kind, is_leaving, node_of};
 use super::view::{self, View, agent};
 use crate::caller::{Caller, Parameters};
 use finding::{Cause, Evidence, Finding, merged};
@@ -118,7 +118,8 @@ pub async fn why(
             (Some(object), _) => connection::between(&inquiry, object, &parameters)?,
         };
         let of_store = store::causes(view, object.is_none());
-        let mut causes = merged(of_store.into_iter().chain(finding.causes).collect());
+        let mut causes =
+            merged(of_store.into_iter().chain(of_paths(view, object.as_ref())).chain(finding.causes).collect());
         if causes.len() > MAX_CAUSES {
             view.note(format!("{} more are not shown.", counted(causes.len() - MAX_CAUSES, "cause")));
             causes.truncate(MAX_CAUSES);
@@ -134,6 +135,21 @@ pub async fn why(
         Ok(Report { object, state: finding.state, healthy, allowed, causes, notes: view.notes() })
     })
     .await
+}
+
+fn of_paths(view: &View, object: Option<&Value>) -> Vec<Cause> {
+    let (nodes, is_pod) = match object.map(|object| (group_and_kind(object), object)) {
+        None => (Vec::new(), false),
+        Some((("", "Node"), node)) => (vec![meta::name(node)], false),
+        Some((("", "Pod"), pod)) if !node_of(pod).is_empty() => (vec![node_of(pod)], true),
+        Some(_) => return Vec::new(),
+    };
+    let faults = view::paths::faults(view, &nodes).into_iter().filter(|fault| !is_pod || fault.is_pod_network());
+    let causes = faults.map(|fault| {
+        let cause = Cause::new(fault.reason(), Ref::new("Node", "", fault.node()), fault.message(), fault.next());
+        fault.details().into_iter().fold(cause.keyed(fault.message()), Cause::detail)
+    });
+    causes.collect()
 }
 
 fn diagnose(inquiry: &Inquiry, object: &Value) -> Finding {

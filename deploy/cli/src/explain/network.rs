@@ -21,7 +21,9 @@ pub enum Action {
 }
 
 #[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
 struct Report {
+    counted_seconds: Option<u32>,
     flows: Vec<Flow>,
     notes: Vec<String>,
     #[serde(default)]
@@ -32,13 +34,13 @@ pub async fn network(options: &remote::Options, Action::Flows { policies }: Acti
     let remote = Remote::connect(options).await?;
     let namespace = if policies { &remote.namespace } else { options.namespace.as_deref().unwrap_or_default() };
     let received: Value = remote.get(&keelson_path("flows", &[("namespace", namespace)])).await?;
-    let Report { flows, notes, warnings: of_server } = super::read(&received)?;
+    let Report { counted_seconds, flows, notes, warnings: of_server } = super::read(&received)?;
     if !policies {
         return match options.output {
             Format::Json => output::json(&received),
-            Format::Text => {
-                output::lines(table(&flows).into_iter().chain(notes.iter().map(|it| format!("Note: {it}"))))
-            }
+            Format::Text => output::lines(
+                table(&flows, counted_seconds).into_iter().chain(notes.iter().map(|it| format!("Note: {it}"))),
+            ),
         };
     }
     // A policy that lacks a connection cuts it off.
@@ -52,9 +54,14 @@ pub async fn network(options: &remote::Options, Action::Flows { policies }: Acti
     output::json(&json!({ "apiVersion": "v1", "kind": "List", "items": items }))
 }
 
-fn table(flows: &[Flow]) -> Vec<String> {
+fn table(flows: &[Flow], counted_seconds: Option<u32>) -> Vec<String> {
+    let period = match counted_seconds {
+        Some(seconds @ ..120) => format!("{seconds} s"),
+        Some(seconds @ ..3600) => format!("{} min", seconds / 60),
+        _ => "hour".to_owned(),
+    };
     if flows.is_empty() {
-        return vec!["No connections were observed in the last hour.".to_owned()];
+        return vec![format!("No connections were observed in the last {period}.")];
     }
     let name = |End { object, .. }: &End| match (object.kind.as_str(), object.namespace.as_str()) {
         ("Address" | "PodAddress", _) => object.name.clone(),
@@ -81,5 +88,7 @@ fn table(flows: &[Flow]) -> Vec<String> {
             verdict,
         ]
     };
-    output::table(["FROM", "TO", "PORT", "COUNT", "LAST", "VERDICT"], flows.iter().map(row))
+    let mut lines = output::table(["FROM", "TO", "PORT", "COUNT", "LAST", "VERDICT"], flows.iter().map(row));
+    lines.push(format!("Counted without a gap for the last {period}."));
+    lines
 }

@@ -3,6 +3,7 @@
 //! Only what certainly keeps every pod from starting is a failure. Whatever is uncertain is a warning.
 
 pub mod disks;
+mod paths;
 mod pods;
 mod sized;
 
@@ -23,7 +24,7 @@ use crate::check::{Outcome, Status, fail, pass, warn};
 /// No release is older than this (2025-01-01), so an earlier time is a clock that was never set.
 const EARLIEST: i64 = 1_735_689_600;
 
-pub fn doctor(layout: &Layout, binaries: &Path) -> Result<()> {
+pub async fn doctor(layout: &Layout, binaries: &Path) -> Result<()> {
     machine::need_root()?;
     let cluster = Cluster::load(layout)?;
     let is_witness = cluster.as_ref().is_some_and(|cluster| cluster.is_witness);
@@ -44,6 +45,7 @@ pub fn doctor(layout: &Layout, binaries: &Path) -> Result<()> {
     if let Some(cluster) = cluster.as_ref().filter(|cluster| !cluster.is_trial && supervisor::is_running(layout)) {
         all.extend(firewall(cluster).into_iter().map(|outcome| ("firewall", outcome)));
         all.extend(pods::check(layout, cluster));
+        all.extend(paths::check(layout, cluster).await.into_iter().map(|outcome| ("between nodes", outcome)));
     }
     show(&all)
 }

@@ -11,7 +11,9 @@ use keelson_supervisor::cluster::{Cluster, Layout};
 use keelson_supervisor::machine::containers::processes_in;
 use keelson_supervisor::plan;
 use keelson_supervisor::processes::Record;
+use keelson_wire::observation::TRIAL_PORTS;
 use nix::sched::{CloneFlags, setns};
+use socket2::{Domain, Socket, Type};
 
 use crate::check::{Outcome, not_applicable, pass, warn, worst};
 
@@ -72,16 +74,29 @@ fn in_any(networks: &[File], attempt: &(dyn Fn() -> io::Result<IpAddr> + Sync)) 
     })
 }
 
+/// Binds a socket to one of the ports whose traffic is not counted as the pod's flows.
+fn trial_socket(server: SocketAddr, kind: Type) -> io::Result<Socket> {
+    let socket = Socket::new(Domain::for_address(server), kind, None)?;
+    let any: IpAddr = if server.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    // With the port of the last run, conntrack would choose the same endpoint again.
+    let mut ports = [rand::random_range(TRIAL_PORTS)].into_iter().chain(TRIAL_PORTS);
+    ports.find(|port| socket.bind(&SocketAddr::new(any, *port).into()).is_ok()).ok_or(io::ErrorKind::AddrInUse)?;
+    Ok(socket)
+}
+
 fn connect(server: SocketAddr) -> io::Result<IpAddr> {
-    Ok(TcpStream::connect_timeout(&server, TIMEOUT)?.local_addr()?.ip())
+    let socket = trial_socket(server, Type::STREAM)?;
+    // A reset frees the port at once, where TIME_WAIT would hold it for a minute.
+    socket.set_linger(Some(Duration::ZERO))?;
+    socket.connect_timeout(&server.into(), TIMEOUT)?;
+    Ok(TcpStream::from(socket).local_addr()?.ip())
 }
 
 /// One query for the address of `name` in the server's own family (RFC 1035, section 4.1).
 fn resolve(server: SocketAddr, name: &str) -> io::Result<IpAddr> {
     const A: u8 = 1;
     const AAAA: u8 = 28;
-    let (any, record_type): (IpAddr, u8) =
-        if server.is_ipv4() { (Ipv4Addr::UNSPECIFIED.into(), A) } else { (Ipv6Addr::UNSPECIFIED.into(), AAAA) };
+    let record_type = if server.is_ipv4() { A } else { AAAA };
     let mut query = [&rand::random::<[u8; 2]>()[..], &[1, 0, 0, 1, 0, 0, 0, 0, 0, 0]].concat();
     for label in name.split('.') {
         query.push(u8::try_from(label.len()).map_err(io::Error::other)?);
@@ -89,7 +104,7 @@ fn resolve(server: SocketAddr, name: &str) -> io::Result<IpAddr> {
     }
     query.extend([0, 0, record_type, 0, 1]);
 
-    let socket = UdpSocket::bind((any, 0))?;
+    let socket = UdpSocket::from(trial_socket(server, Type::DGRAM)?);
     socket.set_read_timeout(Some(TIMEOUT))?;
     socket.connect(server)?;
     socket.send(&query)?;

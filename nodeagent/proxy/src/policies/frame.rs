@@ -12,6 +12,7 @@ use keelson_nftables::tally::Tally;
 use keelson_nftables::{
     Batch, Chain, Comparison, DataType, Element, Family, Hook, IpVersion, Rule, Set, Table, Verdict, priority,
 };
+use keelson_wire::observation::TRIAL_PORTS;
 
 use super::gateways;
 use super::policy::{Direction, Protocol};
@@ -56,7 +57,9 @@ pub fn write(batch: &mut Batch, table: &Table, version: IpVersion, name_servers:
     batch.add_set(table, &DROPPED.set(version));
     batch.add_chain(table, &Chain::regular(DROPPED.name));
     let begin = || new_rule(table.family, version);
-    for rule in [DROPPED.count(version, begin()), Rule::new().verdict(Verdict::Drop)] {
+    // What `keelson why --try` and `keelson doctor` send is dropped without being counted.
+    let trial = begin().between(th::SPORT, *TRIAL_PORTS.start(), *TRIAL_PORTS.end()).verdict(Verdict::Drop);
+    for rule in [trial, DROPPED.count(version, begin()), Rule::new().verdict(Verdict::Drop)] {
         batch.add_rule(table, DROPPED.name, &rule);
     }
     let (source, destination) = (version.source(), version.destination());

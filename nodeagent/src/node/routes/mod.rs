@@ -28,7 +28,7 @@ pub use crate::released::{Cidr, Programmer, Routes, wanted, ways};
 const TUNNEL_OVERHEAD: u32 = 50;
 const TUNNEL_OVERHEAD_IPV6: u32 = 70;
 /// Of interfaces that carry more than any Ethernet does, such as loopback.
-const MAX_MTU: u32 = 9000;
+pub(crate) const MAX_MTU: u32 = 9000;
 
 /// With the value `always` on either of two nodes: their link drops packets from addresses that it has not given out, as clouds' do.
 const TUNNEL_LABEL: &str = "keelson.dev/tunnel";
@@ -42,6 +42,11 @@ pub struct Uplink {
 }
 
 impl Uplink {
+    /// Returns the uplink as if it were so narrow that the tunnel's MTU is at most `limit`.
+    pub(super) fn narrowed(&self, limit: u32) -> Uplink {
+        Uplink { mtu: self.mtu.min(limit.saturating_add(self.tunnel_overhead())), ..self.clone() }
+    }
+
     fn tunnel_mtu(&self) -> u32 {
         self.mtu.saturating_sub(self.tunnel_overhead())
     }

@@ -25,7 +25,7 @@ use keelson_nftables::{
 };
 
 use super::chains::Choice;
-use super::tallies::{self, FLOWS, NO_ENDPOINT, REFUSED};
+use super::tallies::{self, NO_ENDPOINT};
 use crate::policies::GATEWAY_MARK;
 use crate::services::frontend::Protocol;
 
@@ -115,9 +115,7 @@ impl Layout {
         for set in self.sets.iter().chain([&self.affinity]) {
             batch.add_set(&self.table, set);
         }
-        for tally in [NO_ENDPOINT, REFUSED].into_iter().chain(FLOWS) {
-            batch.add_set(&self.table, &tally.set(self.version));
-        }
+        tallies::add_sets(batch, &self.table, self.version);
         let flows = self.pods.map(|pods| tallies::flows(self.version, pods, GATEWAY_MARK)).unwrap_or_default();
         // Services go before host ports, as upstream's do. A virtual IP is an address of its node, so a pod there would take it.
         let (nat, destination_nat) = (Chain::nat, priority::DESTINATION_NAT - 1);
@@ -191,7 +189,8 @@ impl Layout {
 
     /// Clients outside the cluster could fill the set.
     fn without_endpoint(&self, matching: Rule) -> Option<Rule> {
-        Some(NO_ENDPOINT.count(self.version, matching.within(self.version.source(), self.pods?)))
+        let of_pods = matching.within(self.version.source(), self.pods?);
+        Some(NO_ENDPOINT.count(self.version, of_pods.not_among(&[th::SPORT], &tallies::trial_ports())))
     }
 
     /// What does not belong to a connection any more is not translated back: a client that hears so from its endpoint itself

@@ -1,0 +1,78 @@
+//! Finds the addresses at which other nodes can probe this one.
+
+use std::fs::File;
+use std::net::{IpAddr, UdpSocket};
+use std::os::fd::AsRawFd as _;
+use std::sync::atomic::Ordering;
+
+use keelson_wire::paths::{Layer, Target};
+use nix::sched::{CloneFlags, setns};
+
+use super::echo;
+use crate::context::Context;
+use crate::runtime::Sandbox;
+
+const MAX_CANDIDATES: usize = 6;
+/// One pod may end while it is probed.
+const MAX_PODS: usize = 2;
+
+/// It blocks. With another CNI plugin, only the node's own address is a target.
+pub fn find(context: &Context, sandboxes: &[Sandbox]) -> Vec<Target> {
+    let target = |layer: Layer, ip: IpAddr, mtu| Target { layer: layer.into(), address: ip.to_string(), port: 0, mtu };
+    let own = interfaces();
+    let node = context.node.ips.first().and_then(|ip| Some(target(Layer::Node, *ip, mtu_at(&own, *ip)?)));
+    let (mut targets, pod_mtu) = (Vec::from_iter(node), context.pod_mtu.load(Ordering::Relaxed));
+    for subnet in context.runtime.pod_cidrs().into_iter().filter(|_| pod_mtu > 0) {
+        // The bridge comes with the first pod. Until then there may be the tunnel, whose address is at an end of the subnet.
+        let usable =
+            own.iter().map(|(ip, _)| *ip).filter(|ip| subnet.contains(ip) && UdpSocket::bind((*ip, 0)).is_ok());
+        let Some(source) = usable.min_by_key(|ip| [subnet.network(), subnet.broadcast()].contains(ip)) else {
+            continue;
+        };
+        targets.push(target(Layer::Route, source, pod_mtu));
+
+        let candidates = sandboxes.iter().flat_map(|it| &it.ips).copied().filter(|ip| subnet.contains(ip));
+        let replying = echo::replying(source, &Vec::from_iter(candidates.take(MAX_CANDIDATES))).unwrap_or_default();
+        let pods = replying.into_iter().filter_map(|ip| {
+            let sandbox = sandboxes.iter().find(|it| it.ips.contains(&ip))?;
+            Some(target(Layer::Pod, ip, mtu_in(sandbox, ip)?))
+        });
+        targets.extend(pods.take(MAX_PODS));
+    }
+    targets
+}
+
+/// Returns the addresses of the thread's network namespace, each with the name of its interface.
+fn interfaces() -> Vec<(IpAddr, String)> {
+    let named = nix::ifaddrs::getifaddrs().into_iter().flatten().filter_map(|interface| {
+        let address = interface.address?;
+        let ip =
+            address.as_sockaddr_in().map(|it| it.ip().into()).or(address.as_sockaddr_in6().map(|it| it.ip().into()));
+        Some((ip?, interface.interface_name))
+    });
+    named.collect()
+}
+
+/// A pod keeps the MTU with which it was created.
+fn mtu_in(sandbox: &Sandbox, ip: IpAddr) -> Option<u32> {
+    let netns = File::open(sandbox.netns.as_ref()?).ok()?;
+    // The thread changes its network namespace, so it must never be given other work.
+    let read = move || setns(netns, CloneFlags::CLONE_NEWNET).ok().and_then(|()| mtu_at(&interfaces(), ip));
+    std::thread::Builder::new().name("pod-mtu".to_owned()).spawn(read).ok()?.join().ok()?
+}
+
+/// This takes an ioctl, because /sys shows the interfaces of the network namespace in which it was mounted.
+fn mtu_at(interfaces: &[(IpAddr, String)], ip: IpAddr) -> Option<u32> {
+    let (_, name) = interfaces.iter().find(|(own, _)| *own == ip)?;
+    let socket = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::DGRAM, None).ok()?;
+    // SAFETY: an ifreq is plain data, for which all zeroes is a valid value.
+    let mut request: libc::ifreq = unsafe { std::mem::zeroed() };
+    for (slot, letter) in request.ifr_name.iter_mut().zip(name.bytes()) {
+        *slot = letter as libc::c_char;
+    }
+    // SAFETY: the descriptor is open, the ifreq outlives the call, and on success the kernel has written the MTU into it.
+    unsafe {
+        let outcome = libc::ioctl(socket.as_raw_fd(), libc::SIOCGIFMTU as _, &mut request);
+        (outcome == 0).then_some(request.ifr_ifru.ifru_mtu as u32)
+    }
+}
