@@ -3,6 +3,7 @@
 use http::request::Parts;
 use http::{Response, StatusCode, header};
 use keelson_routing::rule::BasicAuth;
+use keelson_wire::observation::response::Reason;
 
 use super::asked::Asked;
 use super::download::Content;
@@ -25,7 +26,7 @@ pub fn check_address(asked: &Asked<'_>, routed: &Routed) -> Result<bool, Failure
     {
         return Ok(takes_credentials);
     }
-    Err(Failure(StatusCode::FORBIDDEN, "this address is not allowed"))
+    Err(Failure::new(StatusCode::FORBIDDEN, "this address is not allowed").because(Reason::AddressNotAllowed))
 }
 
 /// Returns the response for a client that may not pass. What is learned about the client goes into `identity`.
@@ -78,5 +79,5 @@ async fn check_password(auth: &BasicAuth, asked: &Asked<'_>, request: &Parts) ->
     let users = server.secrets.load().users.get(&auth.secret).cloned().ok_or(MISCONFIGURED)?;
     let admitted =
         users.admit(request.headers.get(header::AUTHORIZATION), &server.hashing, &auth.secret.namespace).await;
-    admitted.ok_or(Failure(StatusCode::SERVICE_UNAVAILABLE, "too many passwords wait to be checked"))
+    admitted.ok_or(Failure::new(StatusCode::SERVICE_UNAVAILABLE, "too many passwords wait to be checked"))
 }

@@ -23,7 +23,8 @@ use super::lingering::Lingering;
 const IN_MEMORY: usize = 64 << 10;
 /// Room is taken in these units, which also limits the number of open files.
 const UNIT: u64 = 1 << 20;
-const NO_ROOM: Failure = Failure(StatusCode::SERVICE_UNAVAILABLE, "the node has no room to buffer the request's body");
+const NO_ROOM: Failure =
+    Failure::new(StatusCode::SERVICE_UNAVAILABLE, "the node has no room to buffer the request's body");
 
 pub struct Buffers {
     directory: PathBuf,
@@ -106,7 +107,7 @@ impl Room {
     fn grow(&mut self, length: u64) -> Result<(), Failure> {
         let (more, capacity) = (length.next_multiple_of(UNIT) - self.bytes, self.buffers.capacity);
         if length > capacity / 2 {
-            return Err(Failure(
+            return Err(Failure::new(
                 StatusCode::PAYLOAD_TOO_LARGE,
                 "the body is too large to be buffered; send it with a length",
             ));

@@ -36,7 +36,7 @@ pub async fn check(
         Some(checked) => checked,
         None if chain.is_empty() => Arc::new(examine(&chain, own, authority)),
         None => {
-            let busy = Failure(StatusCode::SERVICE_UNAVAILABLE, "too many certificates wait to be checked");
+            let busy = Failure::new(StatusCode::SERVICE_UNAVAILABLE, "too many certificates wait to be checked");
             let work = move || Arc::new(examine(&chain, own, authority));
             let checked = peer.server.signing.run(&auth.secret.namespace, work).await.ok_or(busy)?;
             presented.checked.lock().insert(checked).clone()
@@ -49,9 +49,9 @@ pub async fn check(
     };
     match (why, &auth.error_page) {
         (Some(_), Some(page)) => return redirect(StatusCode::FOUND, page.clone()).map(Some),
-        (Some(why), None) => return Err(Failure(StatusCode::BAD_REQUEST, why)),
+        (Some(why), None) => return Err(Failure::new(StatusCode::BAD_REQUEST, why)),
         _ if !checked.is_admitted => {
-            return Err(Failure(StatusCode::FORBIDDEN, "this client certificate is not allowed"));
+            return Err(Failure::new(StatusCode::FORBIDDEN, "this client certificate is not allowed"));
         }
         _ => {}
     }

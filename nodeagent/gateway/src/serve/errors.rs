@@ -6,6 +6,7 @@ use std::sync::Arc;
 use keelson_process::recent::{RETENTION, Recent};
 use keelson_routing::meta::Origin;
 use keelson_routing::rule::Protocol;
+use keelson_wire::observation::response::Reason;
 use keelson_wire::observation::{Response, Seen};
 
 const OF_NAMESPACE: usize = 64;
@@ -18,6 +19,7 @@ pub struct Kind {
     pub status: u16,
     /// None: the response is the backend's.
     pub error: Option<&'static str>,
+    pub reason: Reason,
     pub protocol: Protocol,
 }
 
@@ -54,7 +56,8 @@ impl Errors {
     /// Those of a namespace, or of all, and those that found no rule.
     pub fn of(&self, wanted: &str, has_succeeded: impl Fn(&Arc<Origin>) -> bool) -> Vec<Response> {
         let entries = self.0.entries(|namespace| wanted.is_empty() || namespace.is_empty() || namespace == wanted);
-        let responses = entries.into_iter().map(|(namespace, (Kind { origin, status, error, protocol }, _), entry)| {
+        let responses = entries.into_iter().map(|(namespace, (kind, _), entry)| {
+            let Kind { origin, status, error, reason, protocol } = kind;
             let seen = Some(Seen { count: entry.count, seconds_ago: entry.seconds_ago() });
             let name = if protocol.http2 { "GRPC" } else { "HTTP" };
             Response {
@@ -63,6 +66,7 @@ impl Errors {
                 name: origin.as_ref().map_or("", |origin| &*origin.key.name).to_owned(),
                 status: status.into(),
                 error: error.unwrap_or_default().to_owned(),
+                reason: reason.into(),
                 protocol: format!("{name}{}", if protocol.tls { "S" } else { "" }),
                 host: entry.detail.host,
                 path: entry.detail.path,

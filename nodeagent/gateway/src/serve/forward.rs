@@ -12,6 +12,7 @@ use hyper::body::Incoming;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use keelson_routing::rule::{Protocol, Settings, Timeouts};
+use keelson_wire::observation::response::Reason;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::backend::{Backend, Endpoint};
@@ -29,7 +30,9 @@ use super::verify::Untrusted;
 pub const ATTEMPTS: usize = 4;
 /// A response that comes sooner costs no system call for the timeout.
 const LATE: Duration = Duration::from_secs(1);
-const BROKEN: Failure = Failure(StatusCode::BAD_GATEWAY, "the backend closed the connection or sent no valid response");
+const BROKEN: Failure =
+    Failure::new(StatusCode::BAD_GATEWAY, "the backend closed the connection or sent no valid response")
+        .because(Reason::InvalidResponse);
 
 pub struct Outgoing {
     /// With a `Host`, and a URI of path and query.
@@ -52,7 +55,7 @@ pub async fn send(
         headers::set_upgrade(&mut parts.headers, protocol);
     }
     record.peer.server.observer.trace(&mut record.exchange, &mut parts.headers);
-    frame(&mut parts, &body, protocol).ok_or(Failure(StatusCode::BAD_REQUEST, "the Host is invalid"))?;
+    frame(&mut parts, &body, protocol).ok_or(Failure::new(StatusCode::BAD_REQUEST, "the Host is invalid"))?;
     let cookie = settings.affinity.as_ref();
     let remembered = Vec::from_iter(headers::remembered(&parts.headers, cookie).map(str::to_owned));
     let (wanted, timeouts) = (Vec::from_iter(remembered.iter().map(String::as_str)), &settings.timeouts);
@@ -98,7 +101,8 @@ pub async fn call(
     client: Client,
     record: &mut Record,
 ) -> Result<(Response<Incoming>, Lease, Arc<Endpoint>), Failure> {
-    let overloaded = Failure(StatusCode::SERVICE_UNAVAILABLE, "too many requests wait for this backend");
+    let overloaded = Failure::new(StatusCode::SERVICE_UNAVAILABLE, "too many requests wait for this backend")
+        .because(Reason::Overloaded);
     let _waiting = backend.waiting.take(client.address).ok_or(overloaded)?;
     let (progress, deadline) = (request.body().progress(), timeouts.total.map(|total| record.exchange.started + total));
     let outcome = tokio::select! {
@@ -140,7 +144,7 @@ async fn attempts(
     record: &mut Record,
 ) -> Result<(Response<Incoming>, Lease, Arc<Endpoint>), Failure> {
     let is_replayable = request.method().is_idempotent() && request.body().is_end_stream();
-    let mut failure = Failure(StatusCode::SERVICE_UNAVAILABLE, "the backend has no ready endpoint");
+    let mut failure = Failure::new(StatusCode::SERVICE_UNAVAILABLE, "the backend has no ready endpoint");
     let (server, mut unreachable) = (&record.peer.server, Vec::new());
     for attempt in 0..ATTEMPTS {
         let Some(endpoint) = backend.pick(&unreachable, wanted) else { break };
@@ -153,8 +157,9 @@ async fn attempts(
         };
         let Ok(Ok(mut lease)) = opened else {
             failure = match opened {
-                Err(_) => Failure(StatusCode::GATEWAY_TIMEOUT, "the backend did not accept a connection in time"),
-                Ok(opened) => Failure(StatusCode::BAD_GATEWAY, why_not_connected(opened.err())),
+                Err(_) => Failure::new(StatusCode::GATEWAY_TIMEOUT, "the backend did not accept a connection in time")
+                    .because(Reason::ConnectTimeout),
+                Ok(opened) => why_not_connected(opened.err()),
             };
             unreachable.push(endpoint.avoid());
             continue;
@@ -184,13 +189,15 @@ async fn attempts(
     Err(failure)
 }
 
-fn why_not_connected(error: Option<std::io::Error>) -> &'static str {
+fn why_not_connected(error: Option<std::io::Error>) -> Failure {
     let cause = error.as_ref().and_then(std::io::Error::get_ref);
-    match (cause.and_then(|cause| cause.downcast_ref()), cause.and_then(|cause| cause.downcast_ref())) {
-        (Some(Untrusted(why)), _) => why,
-        (_, Some(rustls::Error::InvalidMessage(_))) => "the backend does not speak TLS",
-        _ => "cannot connect to the backend",
-    }
+    let (why, reason) =
+        match (cause.and_then(|cause| cause.downcast_ref()), cause.and_then(|cause| cause.downcast_ref())) {
+            (Some(Untrusted(why)), _) => (*why, Reason::Untrusted),
+            (_, Some(rustls::Error::InvalidMessage(_))) => ("the backend does not speak TLS", Reason::NoTls),
+            _ => ("cannot connect to the backend", Reason::ConnectFailed),
+        };
+    Failure::new(StatusCode::BAD_GATEWAY, why).because(reason)
 }
 
 /// Makes a connection from the pool fail about as soon as a new one would, if the endpoint's machine is gone.
@@ -222,7 +229,8 @@ async fn overdue(progress: Option<&Progress>, timeouts: &Timeouts, deadline: Opt
         if now >= due {
             return match stage {
                 Stage::WaitingForClient => LATE_BODY,
-                _ => Failure(StatusCode::GATEWAY_TIMEOUT, "the backend did not respond in time"),
+                _ => Failure::new(StatusCode::GATEWAY_TIMEOUT, "the backend did not respond in time")
+                    .because(Reason::ResponseTimeout),
             };
         }
         // The upload may end meanwhile, and the timeout for the response may be the shorter one.

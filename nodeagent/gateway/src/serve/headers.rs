@@ -10,6 +10,7 @@ use keelson_formats::host::without_brackets;
 use keelson_routing::header_names::{canonical, is_set_by_gateway};
 use keelson_routing::middleware::{Template, Variables};
 use keelson_routing::rule::{Cookie, Settings};
+use keelson_wire::observation::response::Reason;
 
 use super::failure::Failure;
 use super::peer::Peer;
@@ -173,8 +174,10 @@ pub fn expand<'a>(
     for (name, template) in templates {
         let value = template.expand(variables).and_then(|text| HeaderValue::try_from(text).ok());
         let value = value.filter(|value| size + value.len() <= MAX_EXPANDED_BYTES);
-        let value = value
-            .ok_or(Failure(StatusCode::URI_TOO_LONG, "the request is too long for the headers that are made of it"))?;
+        let value = value.ok_or(Failure::new(
+            StatusCode::URI_TOO_LONG,
+            "the request is too long for the headers that are made of it",
+        ))?;
         size += value.len();
         all.push((name, value));
     }
@@ -185,7 +188,8 @@ pub fn expand<'a>(
 pub fn next_hop(headers: &HeaderMap) -> Result<HeaderValue, Failure> {
     match items(headers, HOPS, ',').next().and_then(|count| count.parse().ok()).unwrap_or(0) {
         count @ ..MAX_HOPS => Ok((count + 1).into()),
-        _ => Err(Failure(StatusCode::LOOP_DETECTED, "an auth-url or an ExternalName leads back to this rule")),
+        _ => Err(Failure::new(StatusCode::LOOP_DETECTED, "an auth-url or an ExternalName leads back to this rule")
+            .because(Reason::SignOnFailed)),
     }
 }
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use http::StatusCode;
 use keelson_routing::meta::Origin;
 use keelson_routing::middleware::Limits;
+use keelson_wire::observation::response::Reason;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -16,8 +17,10 @@ use super::slots::host_of;
 /// Of one namespace, so that a flood of addresses at one tenant makes no other forget its clients.
 const MAX_CLIENTS: usize = 65_536;
 /// ingress-nginx responds so, and not with 429.
-const TOO_FAST: Failure = Failure(StatusCode::SERVICE_UNAVAILABLE, "this client has exceeded the rate limit");
-const TOO_MANY: Failure = Failure(StatusCode::SERVICE_UNAVAILABLE, "this client has too many requests in flight");
+const TOO_FAST: Failure =
+    Failure::new(StatusCode::SERVICE_UNAVAILABLE, "this client has exceeded the rate limit").because(Reason::RateLimit);
+const TOO_MANY: Failure = Failure::new(StatusCode::SERVICE_UNAVAILABLE, "this client has too many requests in flight")
+    .because(Reason::ConnectionLimit);
 
 type Key = (Arc<Origin>, IpAddr);
 

@@ -13,6 +13,7 @@ use keelson_routing::meta::Origin;
 use keelson_routing::rule::Protocol;
 use keelson_routing::table::Table;
 use keelson_wire::observation::Response;
+use keelson_wire::observation::response::Reason;
 use parking_lot::Mutex;
 use prometheus_client::encoding::{EncodeLabelSet, LabelSetEncoder};
 use prometheus_client::metrics::counter::Counter;
@@ -49,6 +50,7 @@ pub struct Exchange {
     /// Of the response's body.
     pub bytes: u64,
     pub error: Option<&'static str>,
+    pub reason: Reason,
     /// The response redirects to the URL that was asked for.
     is_loop: bool,
     pub version: Version,
@@ -70,6 +72,7 @@ impl Exchange {
             status: None,
             bytes: 0,
             error: None,
+            reason: Reason::Other,
             is_loop: false,
             method: request.method().clone(),
             uri: request.uri().clone(),
@@ -266,8 +269,8 @@ impl Observer {
         exchange.span.record("http.response.status_code", i64::from(status));
         // A server that expects TLS responds to plain HTTP with 400.
         if exchange.error.is_some() || exchange.is_loop || matches!(status, 400 | 404) {
-            let Exchange { error, protocol, endpoint, .. } = *exchange;
-            let kind = errors::Kind { origin: labels.0, status, error, protocol };
+            let Exchange { error, reason, protocol, endpoint, .. } = *exchange;
+            let kind = errors::Kind { origin: labels.0, status, error, reason, protocol };
             self.errors.note(kind, (exchange.host(), exchange.uri.path()), endpoint);
         }
         let Some(log) = &self.log else { return };

@@ -38,8 +38,9 @@ pub async fn respond(request: Request<Incoming>, mut record: Record) -> Response
     response.map(|content| Download::new(content, record))
 }
 
-fn failed(Failure(status, why): Failure, record: &mut Record) -> Response<Content> {
+fn failed(Failure { status, why, reason }: Failure, record: &mut Record) -> Response<Content> {
     record.exchange.error = Some(why);
+    record.exchange.reason = reason;
     text(status, format!("{status}: {why}\n"))
 }
 
@@ -47,7 +48,7 @@ async fn handle(request: Request<Incoming>, record: &mut Record) -> Result<Respo
     let (peer, (parts, body)) = (record.peer.clone(), request.into_parts());
     check_framing(&parts)?;
     let body = Lingering::new(body, &parts, record.unread.take());
-    let bad_host = Failure(StatusCode::BAD_REQUEST, "a request needs exactly one valid Host");
+    let bad_host = Failure::new(StatusCode::BAD_REQUEST, "a request needs exactly one valid Host");
     let authority = headers::authority(&parts, &peer).ok_or(bad_host)?;
     record.exchange.authority = Some(authority.clone());
     let (host, uri) = (headers::host(&authority).ok_or(bad_host)?, parts.uri.clone());
@@ -80,13 +81,13 @@ async fn handle(request: Request<Incoming>, record: &mut Record) -> Result<Respo
 /// hyper has refused lengths that disagree. If there is a length beside `chunked`, it drops the length and closes afterwards.
 fn check_framing(request: &Parts) -> Result<(), Failure> {
     if request.method == Method::CONNECT {
-        return Err(Failure(StatusCode::METHOD_NOT_ALLOWED, "CONNECT is not supported"));
+        return Err(Failure::new(StatusCode::METHOD_NOT_ALLOWED, "CONNECT is not supported"));
     }
     let mut codings = request.headers.get_all(header::TRANSFER_ENCODING).iter();
     if codings.next().is_some_and(|first| !first.as_bytes().eq_ignore_ascii_case(b"chunked"))
         || codings.next().is_some()
     {
-        return Err(Failure(StatusCode::NOT_IMPLEMENTED, "the only transfer coding is chunked"));
+        return Err(Failure::new(StatusCode::NOT_IMPLEMENTED, "the only transfer coding is chunked"));
     }
     Ok(())
 }
@@ -193,8 +194,9 @@ async fn pass_on(
     // Gateway API wants 500 for a reference that leads nowhere, and gRPC's UNAVAILABLE is 503.
     let is_http_route = rule.origin.kind == Kind::HttpRoute;
     let status = if is_http_route { StatusCode::INTERNAL_SERVER_ERROR } else { StatusCode::SERVICE_UNAVAILABLE };
-    let backend: &Arc<_> = routed.backend.as_ref().ok_or(Failure(status, super::backend::MISSING))?;
-    let (protocol, may_loop) = backend.open(settings.timeouts.connect).await.map_err(|why| Failure(status, why))?;
+    let backend: &Arc<_> = routed.backend.as_ref().ok_or(Failure::new(status, super::backend::MISSING))?;
+    let (protocol, may_loop) =
+        backend.open(settings.timeouts.connect).await.map_err(|why| Failure::new(status, why))?;
     record.exchange.protocol = protocol;
     // The hops are read before any snippet or filter can change them.
     let hops = may_loop.then(|| headers::next_hop(&parts.headers)).transpose()?;

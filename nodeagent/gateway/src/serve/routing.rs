@@ -19,9 +19,11 @@ use super::{Purpose, Routes, SignOnKey, choose, headers};
 /// Bytes of a request's path, query and headers. Where namespaces share a host, the rules of one are tried on the requests of
 /// another, so ordinary requests must not wait behind large ones.
 const ORDINARY: usize = 2048;
-const NOT_FOUND: Failure = Failure(StatusCode::NOT_FOUND, "no route has this host and path");
-const TOO_COSTLY: Failure = Failure(StatusCode::URI_TOO_LONG, "the request is too long for the rules of this host");
-const BUSY: Failure = Failure(StatusCode::SERVICE_UNAVAILABLE, "too many requests wait for the rules of this host");
+const NOT_FOUND: Failure = Failure::new(StatusCode::NOT_FOUND, "no route has this host and path");
+const TOO_COSTLY: Failure =
+    Failure::new(StatusCode::URI_TOO_LONG, "the request is too long for the rules of this host");
+const BUSY: Failure =
+    Failure::new(StatusCode::SERVICE_UNAVAILABLE, "too many requests wait for the rules of this host");
 
 /// What a request keeps of the table, which may be replaced while it is served.
 pub struct Routed {
@@ -99,7 +101,7 @@ impl Search<'_> {
         // The plan cannot know which other names lead back to a gateway.
         let protected_host = self.request.headers.get(headers::SIGN_ON_FOR);
         if protected_host.is_some_and(|protected| !frontend.may_sign_on(entry, self.host, protected.as_bytes())) {
-            return Ok(Err(Failure(StatusCode::NOT_FOUND, "no route is meant for this request of a sign-on")));
+            return Ok(Err(Failure::new(StatusCode::NOT_FOUND, "no route is meant for this request of a sign-on")));
         }
         // A browser uses a connection for all hosts of its certificate, and connects anew after 421 (RFC 9113, section 9.1.1).
         let is_borrowed =

@@ -7,6 +7,7 @@ use http_body::Body as _;
 use keelson_routing::header_names::is_credential;
 use keelson_routing::middleware::{SignOn, Variables};
 use keelson_routing::path::Path;
+use keelson_wire::observation::response::Reason;
 use tokio::time::timeout;
 
 use super::backend::Backend;
@@ -19,7 +20,7 @@ use super::{forward, headers, lingering};
 
 /// Whatever goes wrong, the request does not pass, and gets what nginx gives it.
 const FAILED: StatusCode = StatusCode::INTERNAL_SERVER_ERROR;
-const UNFIT: Failure = Failure(StatusCode::URI_TOO_LONG, "the request is too long for the sign-on");
+const UNFIT: Failure = Failure::new(StatusCode::URI_TOO_LONG, "the request is too long for the sign-on");
 /// For the rest of a response, which is read only so that its connection can be used again.
 const DRAIN: Duration = Duration::from_secs(1);
 const MAX_DRAINED_BYTES: u64 = 64 << 10;
@@ -51,11 +52,12 @@ pub async fn ask(
     record: &mut Record,
 ) -> Result<Reply, Failure> {
     let timeouts = &variables.rule.settings.timeouts;
-    server.open(timeouts.connect).await.map_err(|why| Failure(FAILED, why))?;
+    server.open(timeouts.connect).await.map_err(|why| Failure::new(FAILED, why))?;
     let outcome = forward::call(subrequest(sign_on, variables)?, server, &[], timeouts, client, record).await;
-    let (response, lease, _) = outcome.map_err(|Failure(status, _)| match status {
-        StatusCode::GATEWAY_TIMEOUT => Failure(FAILED, "the server of auth-url did not respond in time"),
-        _ => Failure(FAILED, "the server of auth-url cannot be reached, or sent no valid response"),
+    let failed = |why| Failure::new(FAILED, why).because(Reason::SignOnFailed);
+    let (response, lease, _) = outcome.map_err(|failure| match failure.status {
+        StatusCode::GATEWAY_TIMEOUT => failed("the server of auth-url did not respond in time"),
+        _ => failed("the server of auth-url cannot be reached, or sent no valid response"),
     })?;
     let (reply, body) = response.into_parts();
     if !body.is_end_stream() && body.size_hint().lower() <= MAX_DRAINED_BYTES {
@@ -76,7 +78,7 @@ pub async fn ask(
         400..500 => "the server of auth-url responded with a 4xx other than 401 and 403",
         _ => "the server of auth-url responded with a 5xx",
     };
-    Err(Failure(FAILED, why))
+    Err(failed(why))
 }
 
 /// It has the client's headers, and no body.
@@ -90,7 +92,7 @@ fn subrequest(sign_on: &SignOn, variables: &Variables<'_>) -> Result<Request<Upl
         .try_into()
         .ok()
         .filter(stays)
-        .ok_or(Failure(StatusCode::BAD_REQUEST, "the request makes no URL for the sign-on"))?;
+        .ok_or(Failure::new(StatusCode::BAD_REQUEST, "the request makes no URL for the sign-on"))?;
     let own = request.headers_mut();
     own.clone_from(&variables.request.headers);
     // They are about another resource. With them the server might respond with 304 or 416.

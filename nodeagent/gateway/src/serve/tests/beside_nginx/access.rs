@@ -110,7 +110,7 @@ async fn compare(certificates: &Certificates, random: &mut StdRng, tally: &mut T
             };
             let got = send(site.address(tls)).await;
             *tally.statuses.entry(got.status.as_u16()).or_default() += 1;
-            if String::from_utf8_lossy(&got.body).contains(failure::MISCONFIGURED.1) {
+            if String::from_utf8_lossy(&got.body).contains(failure::MISCONFIGURED.why) {
                 continue;
             }
             let [ours, expected] = [&got, &send(if tls { https } else { http }).await].map(outcome);
