@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use keelson_objects::{protobuf, status::StatusError};
 use prost::Message;
 use serde::de::IgnoredAny;
@@ -210,8 +211,16 @@ impl Page<'_> {
 
 /// Whether a person or a tool asked for the change, and not one of the cluster's components.
 fn is_deliberate(record: &Record) -> bool {
-    let Ok(Author { user, subresource, .. }) = Author::decode(&record.author[..]) else { return false };
-    let is_component = COMPONENTS.iter().any(|prefix| user.starts_with(prefix));
+    /// These fields of an [`Author`] are decoded without a copy, since this runs for every record.
+    #[derive(Message)]
+    struct Writer {
+        #[prost(bytes = "bytes", tag = "1")]
+        user: Bytes,
+        #[prost(bytes = "bytes", tag = "5")]
+        subresource: Bytes,
+    }
+    let Ok(Writer { user, subresource }) = Writer::decode(record.author.clone()) else { return false };
+    let is_component = COMPONENTS.iter().any(|prefix| user.starts_with(prefix.as_bytes()));
     !(user.is_empty() || is_component || record.is_side_effect || subresource == "status")
 }
 

@@ -124,6 +124,13 @@ fn every_moment_is_the_models_whatever_crashes_tear_off() {
         }
         model.record(&archive, 120);
         let view = archive.view(None);
+        let steps = view.spans.iter().flat_map(|span| view.steps(span, |_| true, |it| it.revision % 3 == 0).unwrap());
+        let steps = Vec::from_iter(steps);
+        assert_eq!(steps.len(), 40, "seed {seed}");
+        for Step { before, after } in steps {
+            let expected = model.states[after.record.revision as usize - 1].get(&after.record.key[..]);
+            assert_eq!(before.map(|it| it.record.revision), expected.map(|it| it.0), "seed {seed}");
+        }
         for (revision, expected) in (0..).zip(&model.states) {
             assert_eq!(
                 state(&view, When::Revision(revision)).as_ref(),

@@ -1,6 +1,6 @@
 //! The history at one instant, and the scans that queries are made of. Recording and trimming go on beside it.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 use std::io;
 use std::sync::Arc;
 
@@ -155,17 +155,22 @@ impl View {
         is_wanted: impl Fn(&Record) -> bool,
     ) -> io::Result<Vec<Step<Found>>> {
         let segment = &self.segments[span.segment];
-        let (mut latest, mut steps) = (HashMap::new(), Vec::new());
-        segment.scan(
-            0..segment.blocks.len(),
-            |record| is_key(&record.key),
-            |found| {
-                let is_step = !found.is_from_snapshot() && found.record.revision > span.after;
-                let after = (is_step && is_wanted(&found.record)).then(|| found.clone());
-                let before = latest.insert(found.record.key.clone(), found).filter(|before| !before.is_deleted());
-                steps.extend(after.map(|after| Step { before, after }));
-            },
-        )?;
+        let mut steps = Vec::new();
+        let is_step = |record: &Record| record.revision > span.after && is_wanted(record) && is_key(&record.key);
+        segment.scan(segment.changes(), is_step, |after| steps.push(Step { before: None, after }))?;
+        // Few changes are wanted, so a second pass for their keys costs less than to remember the latest record of every key.
+        let mut open = Vec::from_iter(steps.iter_mut().filter(|step| step.after.record.action() != Action::Created));
+        let keys = HashSet::<Bytes>::from_iter(open.iter().map(|step| step.after.record.key.clone()));
+        let (blocks, mut latest) = (0..open.last().map_or(0, |step| step.after.block + 1), HashMap::new());
+        open.reverse();
+        let link = |found: Found| {
+            let step = open.pop_if(|step| step.after.block == found.block && step.after.record == found.record);
+            let before = latest.insert(found.record.key.clone(), found);
+            if let Some(step) = step {
+                step.before = before.filter(|before| !before.is_deleted());
+            }
+        };
+        segment.scan(blocks, |record| keys.contains(&record.key), link)?;
         Ok(steps)
     }
 
