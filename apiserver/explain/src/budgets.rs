@@ -6,7 +6,7 @@ use keelson_objects::{meta, time};
 use serde_json::Value;
 
 use super::objects::{BUDGETS, Ref, count, has_ended, is_leaving, is_ready, listed, phase};
-use super::view::View;
+use super::view::Visible;
 use crate::fields::FieldsMut;
 use crate::subresources::eviction::budget;
 
@@ -21,7 +21,7 @@ pub struct Blocked {
 }
 
 impl Budgets {
-    fn covering(&mut self, view: &View, pod: &Value) -> Vec<&mut Value> {
+    fn covering(&mut self, view: &Visible, pod: &Value) -> Vec<&mut Value> {
         let namespace = meta::namespace(pod);
         let read = || view.memory.keep(view.outlines(BUDGETS, namespace));
         self.0
@@ -33,7 +33,7 @@ impl Budgets {
     }
 
     /// Takes the pod off its budget, or says why it has to stay.
-    pub fn evict(&mut self, view: &View, pod: &Value) -> Result<(), Blocked> {
+    pub fn evict(&mut self, view: &Visible, pod: &Value) -> Result<(), Blocked> {
         if has_ended(pod) || is_leaving(pod) || phase(pod) == "Pending" {
             return Ok(());
         }
@@ -62,7 +62,7 @@ impl Budgets {
     }
 
     /// A pod has become ready, or with -1 has gone otherwise than by an eviction.
-    pub fn shift(&mut self, view: &View, pod: &Value, by: i64) {
+    pub fn shift(&mut self, view: &Visible, pod: &Value, by: i64) {
         self.covering(view, pod).into_iter().for_each(|budget| shift(budget, by));
     }
 }
@@ -75,6 +75,6 @@ fn shift(budget: &mut Value, by: i64) {
     budget.object("status").put("disruptionsAllowed", allowed);
 }
 
-pub fn state(budget: &Value) -> String {
+fn state(budget: &Value) -> String {
     format!("it needs {} healthy pods and has {}", count(budget, "desiredHealthy"), count(budget, "currentHealthy"))
 }

@@ -3,17 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use apiserver_core::turns::Turns;
-use keelson_objects::meta;
 use keelson_objects::status::StatusError;
 use keelson_wire::observation::connection::Outcome;
-use serde::Serialize;
-use serde_json::Value;
+use serde::{Deserialize as _, Serialize};
 use tokio::runtime::Handle;
 
 use crate::Explain;
 use crate::caller::{Caller, Parameters};
-use crate::fields::Fields;
-use crate::objects::{Ref, duration, given_labels};
+use crate::model::{Pod, Texts, Workload, given_labels};
+use crate::objects::{Ref, duration};
 use crate::policies::{self, Fate, GATEWAY};
 use crate::request_info::RequestInfo;
 use crate::view::nodes::{self, Traffic};
@@ -98,12 +96,11 @@ pub async fn flows(
 /// The connections of a pod go with it, so those of a workload are known only as far back as its oldest pod.
 fn young(view: &View, namespace: &str, all: &[Traffic], counted_seconds: i64) -> Vec<String> {
     let pods = all.iter().flat_map(|it| [&it.client, &it.server]).filter_map(Party::pod);
-    let pods: HashMap<&str, &Value> =
-        pods.filter(|pod| meta::namespace(pod) == namespace).map(|pod| (meta::uid(pod), pod)).collect();
+    let pods: HashMap<&str, &Pod> = pods.filter(|pod| pod.namespace == namespace).map(|pod| (&*pod.uid, pod)).collect();
     let mut oldest = BTreeMap::<Ref, i64>::new();
     for pod in pods.into_values() {
         let age = oldest.entry(view.workload_of(pod)).or_default();
-        *age = view.age(meta::creation_timestamp(pod)).max(*age);
+        *age = view.age(pod.created).max(*age);
     }
     let warning = |(workload, age)| {
         format!(
@@ -158,7 +155,7 @@ fn end(view: &View, party: &Party, workloads: &mut HashMap<String, End>) -> Opti
         ..End::default()
     };
     Some(match &party.identity {
-        Identity::Pod(pod) => workloads.entry(meta::uid(pod).to_owned()).or_insert_with(|| workload(view, pod)).clone(),
+        Identity::Pod(pod) => workloads.entry(pod.uid.clone()).or_insert_with(|| workload(view, pod)).clone(),
         Identity::Gateway => component(GATEWAY),
         Identity::NameServer => component("kube-dns"),
         Identity::Node(name) => End { object: Ref::new("Node", "", name), address, ..End::default() },
@@ -169,11 +166,9 @@ fn end(view: &View, party: &Party, workloads: &mut HashMap<String, End>) -> Opti
 }
 
 /// A selector stays when the version changes. A Job's has only labels that its controller made up.
-fn workload(view: &View, pod: &Value) -> End {
-    let given = |parent: &Value, field| -> BTreeMap<String, String> {
-        given_labels(parent.entries(field)).map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
-    };
-    let selector = view.controller(pod).map(|owner| given(owner.at(&["spec", "selector"]), "matchLabels"));
-    let labels = selector.filter(|labels| !labels.is_empty()).unwrap_or_else(|| given(pod.sub("metadata"), "labels"));
+fn workload(view: &View, pod: &Pod) -> End {
+    let owner: Workload = view.controller(pod).and_then(|owner| owner.read()).unwrap_or_default();
+    let selected = given_labels(&Texts::deserialize(&owner.spec.selector.0["matchLabels"]).unwrap_or_default());
+    let labels = if selected.is_empty() { given_labels(&pod.labels) } else { selected };
     End { object: view.workload_of(pod), labels, ..End::default() }
 }

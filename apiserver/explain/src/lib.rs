@@ -1,7 +1,7 @@
 //! The cluster explains itself: `keelson why`, `network flows`, `plan` and `trace`, with the rights of who asks. The listeners have the routes.
 //!
 //! `why` and `plan` are plain functions over a [`view::View`] of the watch cache, and run on threads of their own. What only the
-//! scheduler, the controllers or a node's agent can decide or see is asked of them (`advisers`, `view::agent`).
+//! scheduler, the controllers or a node's agent can decide or see is asked of them (`advisers`, `view::components`).
 
 #![forbid(unsafe_code)]
 
@@ -9,6 +9,7 @@ pub mod advisers;
 mod budgets;
 mod flows;
 mod memory;
+mod model;
 mod objects;
 mod paths;
 mod plan;

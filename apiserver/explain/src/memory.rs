@@ -5,6 +5,7 @@ use std::cell::Cell;
 use keelson_objects::status::StatusError;
 use serde_json::Value;
 
+use crate::model::Object;
 use crate::user::User;
 
 const OF_TENANT: usize = 64 << 20;
@@ -21,18 +22,18 @@ impl Memory {
     }
 
     /// Counts so many copies of an object. Nothing is given back before the request ends.
-    pub fn take(&self, object: &Value, copies: usize) -> Result<(), StatusError> {
-        self.used.set(self.used.get() + copies * size(object));
+    pub fn take(&self, object: &impl Footprint, copies: usize) -> Result<(), StatusError> {
+        self.used.set(self.used.get() + copies * object.bytes());
         self.check()
     }
 
     /// The objects up to the first that does not fit. Then the request fails at its next [`check`](Self::check).
-    pub fn keep(&self, objects: impl IntoIterator<Item = Value>) -> Vec<Value> {
+    pub fn keep<T: Footprint>(&self, objects: impl IntoIterator<Item = T>) -> Vec<T> {
         objects.into_iter().take_while(|object| self.take(object, 1).is_ok()).collect()
     }
 
     /// The same for objects that are dropped again soon: they have to fit, and do not count afterwards.
-    pub fn hold(&self, objects: impl IntoIterator<Item = Value>) -> Vec<Value> {
+    pub fn hold<T: Footprint>(&self, objects: impl IntoIterator<Item = T>) -> Vec<T> {
         let (before, objects) = (self.used.get(), self.keep(objects));
         if self.check().is_ok() {
             self.used.set(before);
@@ -51,7 +52,24 @@ impl Memory {
     }
 }
 
-/// In bytes, about.
+pub trait Footprint {
+    /// Estimates the memory of a parsed object.
+    fn bytes(&self) -> usize;
+}
+
+impl Footprint for Value {
+    fn bytes(&self) -> usize {
+        size(self)
+    }
+}
+
+impl<T: Object> Footprint for T {
+    /// The object holds its JSON and copies of its texts, and at most one struct or string for each brace or comma.
+    fn bytes(&self) -> usize {
+        2 * self.json.len() + 64 * memchr::memchr2_iter(b'{', b',', &self.json).count()
+    }
+}
+
 fn size(value: &Value) -> usize {
     /// A map has room for at least this many members, each with its name, its hash and a slot in the index.
     const MIN_MEMBERS: usize = 3;

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::effects::Type;
 use crate::fields::{Fields, FieldsMut};
-use crate::objects::{PODS, Ref, Resource, group_and_kind};
+use crate::objects::{ACCOUNTS, PODS, QUOTAS, Ref, group_and_kind};
 use crate::pipeline::{Request, conform};
 use crate::quota::charge::{Purchase, charge, count, limits};
 use crate::registry::Kind;
@@ -19,8 +19,6 @@ use crate::view::{Sender, View, parsed};
 
 /// The pods of a StatefulSet all differ, so remembering each is of no use.
 const KNOWN_BYTES: usize = 64 << 10;
-const ACCOUNTS: Resource = ("", "serviceaccounts");
-const QUOTAS: Resource = ("", "resourcequotas");
 
 pub struct Admission<'a> {
     view: &'a View,

@@ -5,10 +5,10 @@ use keelson_objects::meta;
 use serde_json::Value;
 
 use super::effects::{Effect, Type};
-use super::pods;
 use super::workloads::Tracked;
 use super::world::World;
 use crate::fields::FieldsMut;
+use crate::model::{Config, Object as _, Pod};
 use crate::objects::{DAEMON_SETS, DEPLOYMENTS, Ref, STATEFUL_SETS, is_leaving, listed};
 
 /// The annotations of the config rollout controller: the request, what the workload used when it was last synced, and the one in the
@@ -35,10 +35,8 @@ pub fn roll_users(world: &mut World, object: &Value, exists: bool) {
 
 /// Of a changed object. It comes after [`roll_users`], which may replace the pods.
 pub fn report_lost_keys(world: &mut World, object: &Value) {
-    let this = Ref::of(object);
-    let lacks_key = |pod: &Value| {
-        pods::uses(pod, &this.namespace).iter().any(|used| used.object == this && used.missing_key(object).is_some())
-    };
+    let (this, config) = (Ref::of(object), Config::from_value(object));
+    let lacks_key = |pod: &Pod| pod.all_uses().any(|used| used.object == this && config.lacks(used.source).is_some());
     let users = world.users(object, lacks_key);
     if !users.is_empty() {
         let message = format!("it lacks a key without which {} cannot start again", listed(users));
@@ -50,13 +48,14 @@ pub fn report_lost_keys(world: &mut World, object: &Value) {
 fn rolls(workload: &Value, changed: &Ref, exists: bool) -> bool {
     let seen: Value =
         meta::annotation(workload, SEEN).and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
-    let mut uses = pods::uses(&workload["spec"]["template"], &changed.namespace);
-    uses.retain(|used| used.object == *changed);
+    let pod = Pod::from_value(&workload["spec"]["template"]);
+    let mut uses = Vec::from_iter(pod.all_uses());
+    uses.retain(|used| used.object.kind == changed.kind && used.object.name == changed.name);
     meta::annotation(workload, ASKS) == Some("true")
         && !is_leaving(workload)
         && seen.get(format!("{}/{}", changed.kind.to_ascii_lowercase(), changed.name)).is_some()
         && !uses.is_empty()
-        && (exists || uses.iter().all(|used| used.is_optional))
+        && (exists || uses.iter().all(|used| used.source.optional))
 }
 
 fn roll(world: &mut World, mut workload: Value, changed: &Ref) {

@@ -15,9 +15,7 @@ use super::world::{End, TIMEOUT, World};
 use super::{configuration, nodes, pods, webhooks};
 use crate::advisers::Adviser;
 use crate::fields::{Fields, FieldsMut};
-use crate::objects::{
-    CLAIMS, EVENTS, NAMESPACES, Ref, VOLUMES, claims_of, condition, group_and_kind, listed, node_of, phase,
-};
+use crate::objects::{CLAIMS, EVENTS, NAMESPACES, Ref, VOLUMES, condition, group_and_kind, listed, node_of, phase};
 use crate::request_info::RequestInfo;
 use crate::view::{Lookup, Sealed, Sender, View, parsed};
 
@@ -233,7 +231,7 @@ fn collected(
 fn remove(world: &mut World, object: &Value, message: &str) {
     let (view, this, (group, kind)) = (world.view, Ref::of(object), group_and_kind(object));
     let holders = if kind == "PersistentVolumeClaim" {
-        world.users(object, |pod| claims_of(pod).contains(&this.name))
+        world.users(object, |pod| pod.claims().contains(&this.name))
     } else {
         Vec::new()
     };

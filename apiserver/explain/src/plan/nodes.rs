@@ -27,7 +27,7 @@ use crate::view::{Sender, parsed};
 /// Those that would have to go elsewhere. A node's pods are everybody's, so the caller has to be allowed all pods.
 pub fn residents(world: &World, node: &Value) -> Result<Vec<Value>, StatusError> {
     world.view.require(RequestInfo::list(PODS.0, PODS.1, ""))?;
-    let mut pods = world.view.pods_on(meta::name(node));
+    let mut pods = world.view.memory.keep(parsed(&world.view.pods_on(meta::name(node))));
     pods.retain(|pod| !has_ended(pod) && !is_leaving(pod));
     Ok(pods)
 }

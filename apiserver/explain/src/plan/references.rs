@@ -7,6 +7,7 @@ use super::admission::Rejection;
 use super::effects::{Effect, Type};
 use super::world::{Provision, World};
 use crate::fields::Fields;
+use crate::model::{Object as _, Route, Service};
 use crate::objects::{Ref, Resource, SERVICES, group_and_kind};
 use crate::view::Lookup;
 
@@ -47,36 +48,19 @@ fn require_class(world: &mut World, object: &Value, resource: Resource, kind: &s
 }
 
 fn ingress(world: &mut World, ingress: &Value) {
-    let spec = ingress.sub("spec");
-    require_class(
-        world,
-        ingress,
-        ("networking.k8s.io", "ingressclasses"),
-        "IngressClass",
-        spec.text("ingressClassName"),
-    );
+    let (route, classes) = (Route::from_value(ingress), ("networking.k8s.io", "ingressclasses"));
+    require_class(world, ingress, classes, "IngressClass", &route.spec.ingress_class_name);
     world.report(Effect::of(Type::Unforeseen, ingress, "whether another namespace has one of its hosts"));
-    let paths = spec.items("rules").iter().flat_map(|rule| rule.sub("http").items("paths"));
-    let backends =
-        paths.map(|path| path.sub("backend")).chain([spec.sub("defaultBackend")]).map(|it| it.sub("service"));
-    let lack = |backend: &Value| {
-        let (service, wanted) =
-            (Ref::new("Service", meta::namespace(ingress), backend.text("name")), backend.sub("port"));
-        let is_meant = |port: &Value| match wanted.int("number") {
-            Some(number) => port.int("port") == Some(number),
-            None => port.text("name") == wanted.text("name"),
-        };
+    let lack = route.backends().find_map(|(name, port)| {
+        let service = Ref::new("Service", &route.namespace, name);
         match world.get(SERVICES, &service) {
             Lookup::Missing => Some(format!("{service} does not exist")),
-            Lookup::Found(found) if found.sub("spec").text("type") == "ExternalName" => None,
-            Lookup::Found(found) if !found.sub("spec").items("ports").iter().any(is_meant) => {
-                let port = wanted.int("number").map_or_else(|| wanted.text("name").to_owned(), |it| it.to_string());
-                Some(format!("{service} has no port {port}"))
+            other => {
+                Service::from_value(&other.found()?).lacks_port(&port).then(|| format!("{service} has no port {port}"))
             }
-            _ => None,
         }
-    };
-    if let Some(why) = backends.filter(|backend| backend.is_object()).find_map(lack) {
+    });
+    if let Some(why) = lack {
         world.report(Effect::of(Type::NotServed, ingress, why));
     }
 }

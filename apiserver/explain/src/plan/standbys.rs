@@ -7,7 +7,8 @@ use serde_json::{Value, json};
 use super::effects::{Effect, Type};
 use super::world::World;
 use crate::fields::{Fields, FieldsMut};
-use crate::objects::{CLAIMS, NODES, claims_of, condition_if, has_ended};
+use crate::model::{Object as _, Pod};
+use crate::objects::{CLAIMS, NODES};
 
 /// Returns false, and reports nothing, unless the node is the volume's standby, or is its primary and a copy is left.
 pub fn report_loss(world: &mut World, volume: &Value, node: &str) -> bool {
@@ -23,12 +24,9 @@ pub fn report_loss(world: &mut World, volume: &Value, node: &str) -> bool {
     }
     let claim = world.view.get(CLAIMS, namespace, name).found().unwrap_or_default();
     let limit = max_data_loss(meta::annotation(&claim, REQUEST), meta::annotation(&claim, MAX_DATA_LOSS));
-    let mut users = world.view.pods_on(node);
-    users.retain(|pod| {
-        !has_ended(pod) && meta::namespace(pod) == namespace && claims_of(pod).iter().any(|it| it == name)
-    });
-    let is_fenced =
-        !users.is_empty() && users.iter().all(|pod| condition_if(pod, fencing::CONDITION, "True").is_some());
+    let uses = |pod: &Pod| !pod.has_ended() && pod.namespace == namespace && pod.claims().iter().any(|it| it == name);
+    let users = Pod::each(world.view.pods_on(node)).filter(uses);
+    let is_fenced = users.map(|pod| pod.status.conditions.if_true(fencing::CONDITION).is_some()).min() == Some(true);
     let how = match limit {
         Ok(Some(limit)) if is_fenced && summary.is_current => {
             let standby = summary.node.as_deref().and_then(find_node).unwrap_or_default();

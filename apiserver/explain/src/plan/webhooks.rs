@@ -1,37 +1,29 @@
 //! Webhooks that lose their Service or all of its pods. They still respond to the plan's dry runs, and will not to the real requests.
 
-use keelson_objects::meta;
-use serde_json::Value;
-
 use super::effects::{Effect, Type};
 use super::world::World;
-use crate::fields::Fields;
-use crate::objects::{PODS, Ref, SERVICES, is_ready};
-use crate::view::{parsed, selector_of};
+use crate::model::{Object as _, Pod, Reference, Service, WebhookConfiguration};
+use crate::objects::{PODS, Ref, WEBHOOKS};
 
 /// After a plan's first changes, before any pod is replaced.
 pub fn report_losses(world: &mut World) {
-    for resource in ["mutatingwebhookconfigurations", "validatingwebhookconfigurations"] {
-        let configurations = world.view.entries_if_allowed(("admissionregistration.k8s.io", resource), "");
-        for configuration in parsed(&configurations) {
-            let mut strict = configuration.items("webhooks").iter().filter(|it| it.text("failurePolicy") == "Fail");
-            let lost = strict.find_map(|webhook| lost_service(world, webhook.at(&["clientConfig", "service"])));
-            if let Some(service) = lost.filter(|_| !world.gone.contains(meta::uid(&configuration))) {
-                let message = format!(
-                    "what it rejects while nothing responds at {service} in {}: every request that it matches, new pods too",
-                    service.namespace
-                );
-                world.report(Effect::of(Type::Unforeseen, &configuration, message));
-            }
+    for configuration in WebhookConfiguration::each(WEBHOOKS.map(|it| world.view.entries_if_allowed(it, "")).concat()) {
+        let mut strict = configuration.webhooks.iter().filter(|webhook| webhook.failure_policy == "Fail");
+        let lost = strict.find_map(|webhook| lost_service(world, webhook.client_config.service.as_ref()?));
+        if let Some(service) = lost.filter(|_| !world.gone.contains(&configuration.uid)) {
+            let message = format!(
+                "what it rejects while nothing responds at {service} in {}: every request that it matches, new pods too",
+                service.namespace
+            );
+            world.report(Effect::new(Type::Unforeseen, configuration.to_ref(), message));
         }
     }
 }
 
-fn lost_service(world: &World, reference: &Value) -> Option<Ref> {
-    let service = world.view.get(SERVICES, reference.text("namespace"), reference.text("name")).found()?;
-    let is_gone = |object: &Value| world.gone.contains(meta::uid(object));
-    let pods = world.view.selected(PODS, meta::namespace(&service), &selector_of(&service));
-    let ready: Vec<bool> = parsed(&pods).filter(is_ready).map(|pod| is_gone(&pod)).collect();
-    let loses_pods = service.sub("spec").present("selector") && !ready.is_empty() && !ready.contains(&false);
-    (is_gone(&service) || loses_pods).then(|| Ref::of(&service))
+fn lost_service(world: &World, reference: &Reference) -> Option<Ref> {
+    let service: Service = world.view.find(&reference.namespace, &reference.name)?;
+    let ready = Pod::each(world.view.selected(PODS, &service.namespace, &service.selector())).filter(Pod::is_ready);
+    let are_gone = Vec::from_iter(ready.map(|pod| world.gone.contains(&pod.uid)));
+    let loses_pods = !are_gone.is_empty() && !are_gone.contains(&false);
+    (world.gone.contains(&service.uid) || loses_pods).then(|| service.to_ref())
 }

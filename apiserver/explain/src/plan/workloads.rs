@@ -88,7 +88,7 @@ impl Tracked {
             _ => Vec::new(),
         };
         let parents = if kind == "Deployment" { &parts[..] } else { std::slice::from_ref(&owner) };
-        let pods = parents.iter().flat_map(|parent| view.owned(PODS, parent));
+        let pods = parents.iter().flat_map(|parent| view.parts(PODS, parent));
         // A Job's failure policy reads the containers' statuses. Other pods that are leaving will have gone.
         let pods = match kind {
             "Job" => view.memory.keep(pods.filter_map(|pod| pod.value().ok())),

@@ -24,6 +24,7 @@ use super::workloads::{Tracked, owner_of};
 use crate::advisers::Adviser;
 use crate::budgets::Budgets;
 use crate::fields::{Fields, FieldsMut};
+use crate::model::{Any, Object as _};
 use crate::objects::{NODES, PODS, Ref, Resource, group_and_kind, has_ended, is_ready, node_of};
 use crate::view::{Sender, View};
 pub use claims::Provision;
@@ -128,7 +129,8 @@ impl<'a> World<'a> {
     pub fn report_pod(&mut self, r#type: Type, pod: &Value, node: &str, message: impl Into<String>) {
         if self.view.may_read(PODS, meta::namespace(pod), meta::name(pod)) {
             let own = self.new_pods.get(&key(pod)).and_then(|new| self.workloads.get(new.owner.as_ref()?));
-            let workload = own.map_or_else(|| self.view.workload_of(pod), |tracked| Ref::of(&tracked.workload.owner));
+            let stored = || self.view.workload_of(&Any::from_value(pod));
+            let workload = own.map_or_else(stored, |tracked| Ref::of(&tracked.workload.owner));
             let workload = Some(workload).filter(|workload| workload.kind != "Pod");
             self.report(Effect { workload, node: node.to_owned(), ..Effect::of(r#type, pod, message) });
         }

@@ -1,5 +1,6 @@
 //! The history as `why` reads it: through the handler that serves the caller, and so with the same rights and hidden values.
 
+use std::fmt::{self, Display};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,40 +11,37 @@ use serde_json::value::RawValue;
 
 use super::View;
 use crate::caller::Parameters;
-use crate::objects::Ref;
+use crate::model::Time;
+use crate::objects::{Ref, Resource};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// Longer values are compared by their hash, and not shown.
 const MAX_VALUE_LENGTH: usize = 100;
 
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
+#[serde(default)]
 pub struct Change {
     pub revision: i64,
-    pub time: String,
+    pub time: Time,
     pub action: String,
-    kind: String,
-    #[serde(default)]
-    pub group: String,
-    #[serde(default)]
-    pub resource: String,
-    #[serde(default)]
-    namespace: String,
-    name: String,
+    pub kind: String,
+    group: String,
+    resource: String,
+    pub namespace: String,
+    pub name: String,
     pub user: String,
     pub manager: String,
-    pub subresource: String,
+    subresource: String,
     pub fields: Vec<Field>,
 }
 
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
+#[serde(default)]
 pub struct Field {
     pub path: String,
-    #[serde(default)]
     pub old: Text,
-    #[serde(default)]
     pub new: Text,
     /// Both values are placeholders.
-    #[serde(default)]
     pub hidden: bool,
 }
 
@@ -71,29 +69,47 @@ impl Change {
     pub fn object(&self) -> Ref {
         Ref::new(&self.kind, &self.namespace, &self.name)
     }
+
+    pub fn resource(&self) -> Resource<'_> {
+        (&self.group, &self.resource)
+    }
+
+    pub fn author(&self) -> String {
+        match (self.user.as_str(), self.manager.as_str(), self.subresource.as_str()) {
+            ("system:kube-controller-manager", _, "scale") => "a HorizontalPodAutoscaler".to_owned(),
+            (user, "", _) => user.to_owned(),
+            (user, manager, _) => format!("{user} (with {manager})"),
+        }
+    }
 }
 
-/// The oldest first.
-#[derive(Default, Deserialize)]
-pub struct Changes {
-    pub changes: Vec<Change>,
+impl Field {
+    pub fn is_below(&self, paths: &[&str]) -> bool {
+        paths.iter().any(|path| self.path.starts_with(path))
+    }
 }
 
-/// The parameters are those of `GET history`.
-pub fn changes(view: &View, history: &Arc<History>, parameters: &[(&str, &str)]) -> Result<Changes, StatusError> {
+impl Display for Field {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let shown = [&self.old, &self.new].map(|text| match text {
+            Text::Absent => Some("nothing"),
+            Text::Short(json) => Some(json.as_str()),
+            Text::Long(_) => None,
+        });
+        match shown {
+            [Some(old), Some(new)] if !self.hidden => write!(formatter, "{} from {old} to {new}", self.path),
+            _ => self.path.fmt(formatter),
+        }
+    }
+}
+
+pub fn changes(view: &View, history: &Arc<History>, parameters: &[(&str, &str)]) -> Result<Vec<Change>, StatusError> {
+    #[derive(Deserialize)]
+    struct Response {
+        changes: Vec<Change>,
+    }
     let (history, caller, parameters) = (history.clone(), view.caller.clone(), Parameters::of(parameters));
     let found = view.wait(TIMEOUT, async move { changes::list(&history, &caller, &parameters).await })?;
-    serde_json::to_vec(&found).and_then(|json| serde_json::from_slice(&json)).map_err(StatusError::internal)
-}
-
-#[cfg(test)]
-impl Change {
-    /// An update at so many seconds after the epoch.
-    pub fn example(user: &str, manager: &str, second: i64, fields: serde_json::Value) -> Change {
-        let change = serde_json::json!({
-            "revision": second, "time": jiff::Timestamp::from_second(second).expect("a time").to_string(), "action": "updated",
-            "kind": "Deployment", "name": "web", "user": user, "manager": manager, "subresource": "", "fields": fields,
-        });
-        serde_json::from_str(&change.to_string()).expect("a change")
-    }
+    let response = serde_json::to_vec(&found).and_then(|json| serde_json::from_slice::<Response>(&json));
+    Ok(response.map_err(StatusError::internal)?.changes)
 }

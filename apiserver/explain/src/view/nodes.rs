@@ -12,8 +12,9 @@ use keelson_wire::observation::{Lookup, Observations, ObserveRequest, Response, 
 use serde_json::Value;
 
 use super::parties::{Directory, Identity, Party};
-use super::{View, parsed};
-use crate::objects::{NODES, PODS, counted, is_ready, listed, node_of};
+use super::{View, Visible, parsed};
+use crate::model::Pod;
+use crate::objects::{NODES, PODS, counted, is_ready, listed};
 use crate::reach::agents;
 
 /// All are asked at once.
@@ -50,26 +51,31 @@ pub struct OfNodes {
 }
 
 impl OfNodes {
-    pub fn of_pod(&self, view: &View, pod: &Value) -> Option<&OfPod> {
-        let found = self.pods.get(&(node_of(pod).to_owned(), meta::uid(pod).to_owned()));
-        found.filter(|_| view.may_observe(meta::namespace(pod)))
+    pub fn of_pod(&self, view: &Visible, pod: &Pod) -> Option<&OfPod> {
+        let found = self.pods.get(&(pod.spec.node_name.clone(), pod.uid.clone()));
+        found.filter(|_| view.may_observe(&pod.namespace))
     }
 
     /// Of the pods of which something was seen.
     pub fn uids(&self) -> impl Iterator<Item = &str> {
         let parties = self.traffic.iter().flat_map(|traffic| [&traffic.client, &traffic.server]);
-        parties.filter_map(Party::pod).map(meta::uid).chain(self.pods.keys().map(|(_, uid)| uid.as_str()))
+        parties.filter_map(Party::pod).map(|pod| &*pod.uid).chain(self.pods.keys().map(|(_, uid)| uid.as_str()))
     }
 }
 
 /// Of a namespace, or with the empty one of all. With `flows` it has connections alone, and also those that were accepted.
 pub fn observe(view: &View, namespace: &str, flows: bool) -> OfNodes {
+    combine(view, namespace, ask(view, ObserveRequest { namespace: namespace.to_owned(), flows }))
+}
+
+/// Takes each node's name and reply.
+pub fn combine(view: &Visible, namespace: &str, replies: Vec<(String, Observations)>) -> OfNodes {
     let mut all = OfNodes::default();
     // Both ends' nodes may have seen a connection. One that a node has accepted is kept with that node's index.
     let mut connections: HashMap<(Outcome, IpAddr, IpAddr, u32, u32, usize), Seen> = HashMap::new();
     let mut names = Vec::new();
     let is_wanted = |own: &str| (namespace.is_empty() || own == namespace) && view.may_observe(own);
-    for (node, seen) in ask(view, ObserveRequest { namespace: namespace.to_owned(), flows }) {
+    for (node, seen) in replies {
         names.push(node.clone());
         all.counted_seconds = all.counted_seconds.into_iter().chain(seen.counted_seconds).min();
         for it in seen.connections {
@@ -92,7 +98,7 @@ pub fn observe(view: &View, namespace: &str, flows: bool) -> OfNodes {
     if connections.is_empty() {
         return all;
     }
-    let (mut directory, mut connections) = (Directory::new(view), Vec::from_iter(connections));
+    let (directory, mut connections) = (Directory::new(view), Vec::from_iter(connections));
     connections
         .retain(|((_, client, server, ..), _)| [client, server].iter().any(|it| directory.may_be_of(**it, is_wanted)));
     connections.sort_by_key(|(key, seen)| (seen.seconds_ago, *key));
@@ -109,11 +115,11 @@ pub fn observe(view: &View, namespace: &str, flows: bool) -> OfNodes {
         let [client, server] = [client, server].map(|address| directory.party(address, seen.seconds_ago));
         // The client's node lets pass what the server's node drops, and remembers it for longer.
         if let (Outcome::Accepted, Identity::Pod(pod) | Identity::HiddenPod(pod)) = (outcome, &server.identity)
-            && node_of(pod) != names[index]
+            && pod.spec.node_name != names[index]
         {
             continue;
         }
-        if [&client, &server].into_iter().filter_map(Party::pod).any(|pod| is_wanted(meta::namespace(pod))) {
+        if [&client, &server].into_iter().filter_map(Party::pod).any(|pod| is_wanted(&pod.namespace)) {
             all.traffic.push(Traffic { outcome, client, server, protocol, port: port.into(), seen });
         }
     }

@@ -1,18 +1,18 @@
 //! Who had an address when a node saw it, as far as the caller may know.
 
+use std::cell::OnceCell;
 use std::collections::HashMap;
-use std::fmt::{self, Display};
 use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use ipnet::IpNet;
 use keelson_objects::meta;
-use serde_json::Value;
 
-use super::{View, parsed};
+use super::{Visible, parsed};
 use crate::cache::Entry;
 use crate::fields::Fields;
+use crate::model::{Meta, Pod, Service, Stored};
 use crate::objects::{NODES, PODS, Ref, SERVICES};
 
 #[derive(Clone)]
@@ -23,10 +23,10 @@ pub struct Party {
 
 #[derive(Clone)]
 pub enum Identity {
-    Pod(Rc<Value>),
+    Pod(Rc<Pod>),
     /// Its outline, which is for decisions and not to be shown.
-    HiddenPod(Rc<Value>),
-    Service(Rc<Value>),
+    HiddenPod(Rc<Pod>),
+    Service(Rc<Service>),
     /// The cluster DNS.
     NameServer,
     Gateway,
@@ -38,38 +38,58 @@ pub enum Identity {
 }
 
 impl Party {
-    pub fn pod(&self) -> Option<&Value> {
+    pub fn pod(&self) -> Option<&Pod> {
         if let Identity::Pod(pod) = &self.identity { Some(pod) } else { None }
     }
 
-    /// For a text about `namespace`.
-    pub fn seen_from<'a>(&'a self, namespace: &'a str) -> impl Display + 'a {
-        fmt::from_fn(move |formatter| match &self.identity {
-            Identity::Pod(it) | Identity::Service(it) if meta::namespace(it) == namespace => Ref::of(it).fmt(formatter),
-            Identity::Pod(it) | Identity::Service(it) => {
-                write!(formatter, "{} in namespace {}", Ref::of(it), meta::namespace(it))
-            }
-            Identity::NameServer => formatter.write_str("the cluster DNS"),
-            Identity::Gateway => formatter.write_str("the gateway"),
-            Identity::Node(name) => write!(formatter, "{} ({})", self.address, Ref::new("Node", "", name)),
-            Identity::HiddenPod(_) | Identity::Gone | Identity::Other => self.address.fmt(formatter),
-        })
+    fn object(&self) -> Option<&Meta> {
+        if let Identity::Service(service) = &self.identity { Some(service) } else { Some(self.pod()?) }
+    }
+
+    pub fn is(&self, object: &Meta) -> bool {
+        self.object().is_some_and(|own| own.uid == object.uid)
+    }
+
+    /// Names the party for a text about `namespace`.
+    pub fn seen_from(&self, namespace: &str) -> String {
+        match (self.object(), &self.identity) {
+            (Some(object), _) if object.namespace == namespace => object.to_ref().to_string(),
+            (Some(object), _) => format!("{} in namespace {}", object.to_ref(), object.namespace),
+            (_, Identity::NameServer) => "the cluster DNS".to_owned(),
+            (_, Identity::Gateway) => "the gateway".to_owned(),
+            (_, Identity::Node(name)) => format!("{} ({})", self.address, Ref::new("Node", "", name)),
+            _ => self.address.to_string(),
+        }
+    }
+}
+
+/// An object that is parsed when it is first needed, if there is memory for it.
+struct Lazy<T> {
+    entry: Arc<Entry>,
+    object: OnceCell<Option<Rc<T>>>,
+}
+
+impl<T: Stored> Lazy<T> {
+    fn open(&self, view: &Visible) -> Option<Rc<T>> {
+        let open = || {
+            let object = T::from_value(&view.outline(T::RESOURCE, self.entry.namespace(), self.entry.name())?);
+            view.memory.take(&object, 1).ok().map(|()| Rc::new(object))
+        };
+        self.object.get_or_init(open).clone()
     }
 }
 
 pub(super) struct Directory<'a> {
-    view: &'a View,
+    view: &'a Visible,
     /// Pods that have ended keep their addresses in their status.
-    pods: HashMap<IpAddr, Vec<Arc<Entry>>>,
-    services: HashMap<IpAddr, Vec<Arc<Entry>>>,
+    pods: HashMap<IpAddr, Vec<Lazy<Pod>>>,
+    services: HashMap<IpAddr, Vec<Lazy<Service>>>,
     of_nodes: HashMap<IpAddr, Identity>,
     ranges: Vec<IpNet>,
-    /// By kind and key. None: there was no memory for it.
-    opened: HashMap<(&'static str, String), Option<Rc<Value>>>,
 }
 
 /// By the addresses in a list of theirs, which is found without parsing the object.
-fn by_address(entries: Vec<Arc<Entry>>, list: &str) -> HashMap<IpAddr, Vec<Arc<Entry>>> {
+fn by_address<T>(entries: Vec<Arc<Entry>>, list: &str) -> HashMap<IpAddr, Vec<Lazy<T>>> {
     let (mut index, start) = (HashMap::<_, Vec<_>>::new(), format!("\"{list}\":["));
     for entry in entries {
         let json = entry.to_json();
@@ -77,14 +97,14 @@ fn by_address(entries: Vec<Arc<Entry>>, list: &str) -> HashMap<IpAddr, Vec<Arc<E
         let Some(at) = memchr::memmem::rfind(&json, start.as_bytes()) else { continue };
         let list = json[at..].split(|byte| *byte == b']').next().unwrap_or_default();
         for address in list.split(|byte| *byte == b'"').filter_map(|word| str::from_utf8(word).ok()?.parse().ok()) {
-            index.entry(address).or_default().push(entry.clone());
+            index.entry(address).or_default().push(Lazy { entry: entry.clone(), object: OnceCell::new() });
         }
     }
     index
 }
 
 impl<'a> Directory<'a> {
-    pub fn new(view: &'a View) -> Directory<'a> {
+    pub fn new(view: &'a Visible) -> Directory<'a> {
         let (mut of_nodes, mut ranges) = (HashMap::new(), Vec::new());
         for node in parsed(&view.entries_unchecked(NODES, "")) {
             let identity =
@@ -102,49 +122,40 @@ impl<'a> Directory<'a> {
         }
         let pods = by_address(view.entries_unchecked(PODS, ""), "podIPs");
         let services = by_address(view.entries_unchecked(SERVICES, ""), "clusterIPs");
-        Directory { view, pods, services, of_nodes, ranges, opened: HashMap::new() }
+        Directory { view, pods, services, of_nodes, ranges }
     }
 
     /// Whether the address may be a pod's in a namespace that is wanted. It parses nothing.
     pub fn may_be_of(&self, address: IpAddr, is_wanted: impl Fn(&str) -> bool) -> bool {
         let mut pods = self.pods.get(&address).into_iter().flatten();
-        !self.of_nodes.contains_key(&address) && pods.any(|pod| is_wanted(pod.namespace()))
+        !self.of_nodes.contains_key(&address) && pods.any(|pod| is_wanted(pod.entry.namespace()))
     }
 
-    pub fn party(&mut self, address: IpAddr, seconds_ago: u32) -> Party {
+    pub fn party(&self, address: IpAddr, seconds_ago: u32) -> Party {
         Party { address, identity: self.identity(address, seconds_ago.into()) }
     }
 
-    fn identity(&mut self, address: IpAddr, seconds_ago: i64) -> Identity {
+    fn identity(&self, address: IpAddr, seconds_ago: i64) -> Identity {
         let view = self.view;
         if let Some(identity) = self.of_nodes.get(&address) {
             return identity.clone();
         }
-        if let Some(service) = self.services.get(&address).and_then(|all| all.first()).cloned() {
-            return match (service.namespace(), service.name()) {
+        if let Some(service) = self.services.get(&address).and_then(|all| all.first()) {
+            return match (service.entry.namespace(), service.entry.name()) {
                 ("kube-system", "kube-dns") => Identity::NameServer,
                 (namespace, _) if view.may_list(SERVICES, namespace) => {
-                    self.open(SERVICES, &service).map_or(Identity::Other, Identity::Service)
+                    service.open(view).map_or(Identity::Other, Identity::Service)
                 }
                 _ => Identity::Other,
             };
         }
-        let entries = self.pods.get(&address).cloned().unwrap_or_default();
-        let age = |pod: &Rc<Value>| view.age(meta::creation_timestamp(pod));
-        let pods = entries.iter().filter_map(|pod| self.open(PODS, pod));
+        let age = |pod: &Rc<Pod>| view.age(pod.created);
+        let pods = self.pods.get(&address).into_iter().flatten().filter_map(|pod| pod.open(view));
         match pods.filter(|pod| age(pod) >= seconds_ago).min_by_key(age) {
-            Some(pod) if view.may_list(PODS, meta::namespace(&pod)) => Identity::Pod(pod),
+            Some(pod) if view.may_list(PODS, &pod.namespace) => Identity::Pod(pod),
             Some(pod) => Identity::HiddenPod(pod),
             None if self.ranges.iter().any(|range| range.contains(&address)) => Identity::Gone,
             None => Identity::Other,
         }
-    }
-
-    fn open(&mut self, resource: (&'static str, &'static str), entry: &Entry) -> Option<Rc<Value>> {
-        let open = || {
-            let object = self.view.outline(resource, entry.namespace(), entry.name())?;
-            self.view.memory.take(&object, 1).ok().map(|()| Rc::new(object))
-        };
-        self.opened.entry((resource.1, entry.key().to_owned())).or_insert_with(open).clone()
     }
 }

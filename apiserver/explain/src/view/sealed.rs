@@ -8,16 +8,17 @@ use std::sync::Arc;
 use keelson_objects::meta;
 use serde_json::{Value, json};
 
-use super::View;
+use super::{Visible, selector_of};
 use crate::cache::Entry;
 use crate::fields::Fields;
-use crate::objects::{PODS, Resource, group_and_kind, mentions};
+use crate::model::{Any, Object as _};
+use crate::objects::{PODS, Resource, group_and_kind, mentions, values_after};
 use crate::registry::Kind;
 
 const METADATA: [&str; 8] =
     ["name", "namespace", "uid", "labels", "ownerReferences", "finalizers", "creationTimestamp", "deletionTimestamp"];
 
-/// An object that nobody has authorized yet. Only [`View::open`] gets at its fields.
+/// An object that nobody has authorized yet. Only [`Visible::open`] gets at its fields.
 pub struct Sealed {
     kind: Arc<Kind>,
     entry: Arc<Entry>,
@@ -35,11 +36,7 @@ impl Sealed {
 
     /// Whether one of the UIDs in it is wanted.
     pub fn has_uid(&self, is_wanted: impl Fn(&str) -> bool) -> bool {
-        const UID: &[u8] = br#""uid":""#;
-        let json = self.entry.to_json();
-        let values = memchr::memmem::find_iter(&json, UID)
-            .filter_map(|at| json[at + UID.len()..].split(|byte| *byte == b'"').next());
-        values.filter_map(|uid| std::str::from_utf8(uid).ok()).any(is_wanted)
+        values_after(&self.entry.to_json(), r#""uid":""#).any(is_wanted)
     }
 }
 
@@ -53,7 +50,7 @@ fn makes_pods(resource: (&str, &str)) -> bool {
     )
 }
 
-impl View {
+impl Visible {
     pub fn sealed(&self, resource: Resource, namespace: &str) -> Vec<Sealed> {
         let Ok(kind) = self.kind(resource) else { return Vec::new() };
         let entries = self.entries_unchecked(resource, namespace);
@@ -74,21 +71,23 @@ impl View {
 
     /// As [`open`](Self::open) gives it.
     pub fn outline(&self, resource: Resource, namespace: &str, name: &str) -> Option<Value> {
-        Some(self.whole_or_outline(resource, self.get_unchecked(resource, namespace, name)?))
+        Some(self.whole_or_outline(resource, self.source.entry(resource, namespace, name)?.value().ok()?))
     }
 
     /// The owner that manages the object, as [`open`](Self::open) gives it.
     pub fn controller_outline(&self, object: &Value) -> Option<Value> {
-        let (owner, kind) = self.controller_unchecked(object)?;
-        Some(self.whole_or_outline((&kind.group, &kind.resource), owner))
+        let (owner, kind) = self.controller_unchecked(&Any::from_value(object))?;
+        self.outline((&kind.group, &kind.resource), &owner.namespace, &owner.name)
     }
 
-    /// The ReplicaSets or ControllerRevisions of a workload, for whoever may list them or its pods.
+    /// The pods, ReplicaSets or ControllerRevisions of a workload, for whoever may list them or its pods.
     pub fn parts(&self, resource: Resource, owner: &Value) -> Vec<Arc<Entry>> {
-        match makes_pods(resource) && self.may_list(PODS, meta::namespace(owner)) {
-            true => self.owned_unchecked(resource, owner),
-            false => self.owned(resource, owner),
-        }
+        let (namespace, uid) = (meta::namespace(owner), meta::uid(owner));
+        let may_list =
+            (makes_pods(resource) && self.may_list(PODS, namespace)) || self.may_list_or_note(resource, namespace);
+        let mut entries = self.selected_unchecked(resource, namespace, &selector_of(owner));
+        entries.retain(|entry| may_list && !uid.is_empty() && mentions(entry, uid));
+        entries
     }
 
     fn whole_or_outline(&self, resource: Resource, object: Value) -> Value {

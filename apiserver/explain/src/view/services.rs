@@ -1,4 +1,4 @@
-//! What `why` and `plan` ask of the cluster beside objects: dry runs, and the store's health.
+//! What `plan` asks of the cluster beside objects: dry runs, and the store's voters.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,11 +10,10 @@ use serde_json::{Value, json};
 use super::View;
 use crate::cache::converted;
 use crate::fields::Fields;
-use crate::objects::{NODES, PODS};
+use crate::objects::PODS;
 use crate::pipeline::admission::{Subject, Warnings};
 use crate::pipeline::{Attributes, Content, Request};
 use crate::registry::{Kind, Verb};
-use crate::storage::{self, health::Health};
 use crate::subresources::eviction::surge::{self, Surge};
 use crate::user::User;
 
@@ -112,15 +111,5 @@ impl View {
     /// Whether the pod's eviction would wait for a replacement.
     pub fn surges(&self, pod: &Value, is_requested: bool) -> bool {
         matches!(surge::decide(&self.caller.cluster, pod, is_requested), Surge::Wait(_))
-    }
-
-    /// Members are named only for whoever may list the nodes.
-    pub fn store_health(
-        &self,
-        with_members: bool,
-        limit: Duration,
-    ) -> Result<Result<Health, storage::Error>, StatusError> {
-        let (store, names_members) = (self.caller.cluster.store().clone(), with_members && self.may_list(NODES, ""));
-        self.wait(limit, async move { Ok(store.health(names_members).await) })
     }
 }

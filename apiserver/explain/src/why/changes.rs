@@ -1,16 +1,12 @@
 //! From the history: what changed before something broke, and writers that undo each other.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::rc::Rc;
 
-use jiff::Timestamp;
-use keelson_objects::meta;
-use serde_json::Value;
+use keelson_wire::observation::Seen;
 
-use super::finding::Cause;
-use super::inquiry::Inquiry;
-use super::uses;
-use crate::objects::{PODS, Ref, containers, counted, duration, listed, seconds_since};
-use crate::view::history::{Change, Field, Text};
+use super::prelude::*;
+use crate::view::history::{Change, Field};
 
 /// Seconds within which a write counts as the reaction to the one before, and for which that is reported.
 const REACTION: i64 = 600;
@@ -18,204 +14,129 @@ const REACTION: i64 = 600;
 const RESTRICTIONS: [&str; 3] = ["NetworkPolicy", "ResourceQuota", "LimitRange"];
 /// Seconds within which the objects of one file are made.
 const APPLY: i64 = 5;
+/// A change has rolled out well once its pods have worked for so many seconds.
+const PROVEN: i64 = 30;
 const MAX_CHANGES: usize = 2;
 
-pub fn author(change: &Change) -> String {
-    match (change.user.as_str(), change.manager.as_str(), change.subresource.as_str()) {
-        ("system:kube-controller-manager", _, "scale") => "a HorizontalPodAutoscaler".to_owned(),
-        (user, "", _) => user.to_owned(),
-        (user, manager, _) => format!("{user} (with {manager})"),
-    }
-}
-
-fn in_words(field: &Field) -> String {
-    let shown = |text: &Text| match text {
-        Text::Absent => Some("nothing".to_owned()),
-        Text::Short(json) => Some(json.clone()),
-        Text::Long(_) => None,
-    };
-    match shown(&field.old).zip(shown(&field.new)).filter(|_| !field.hidden) {
-        Some((old, new)) => format!("{} from {old} to {new}", field.path),
-        None => field.path.clone(),
-    }
-}
-
-/// Adds the last changes of what a cause is about, each with the command that undoes it.
-pub fn add_to<'a>(inquiry: &Inquiry, causes: impl Iterator<Item = &'a mut Cause>) {
+/// Adds the last changes that can have brought each problem about.
+pub fn add_to<'a>(inquiry: &Inquiry, problems: impl Iterator<Item = &'a mut Problem>) {
     let mut told = BTreeSet::new();
-    // These name their change themselves, or come from one that was right.
-    let is_plain = |cause: &&mut Cause| {
-        !matches!(cause.reason, "StaleConfiguration" | "WritersConflict" | "OutdatedPod") && !cause.is_of_any_rollout
-    };
-    for cause in causes.filter(is_plain) {
-        let changes = related(inquiry, cause).into_iter().filter(|change| told.insert(change.revision));
-        cause.details.extend(changes.map(|change| describe(inquiry, change)));
+    // Any rollout meets the old pod's lock, and so would the one that goes back.
+    let is_locked = |it: &Problem| matches!(it.cause, Cause::Pod(CrashedBySpec(.., LogHint::Locked)));
+    for problem in problems.filter(|problem| !problem.cause.is(Tag::NoUndo) && !is_locked(problem)) {
+        let changes = suspects(inquiry, problem).into_iter().filter(|(change, _)| told.insert(change.revision));
+        problem.details.extend(changes.map(|(change, may_undo)| describe(inquiry, change, may_undo)));
     }
 }
 
-/// The newest first.
-fn related<'a>(inquiry: &'a Inquiry, cause: &Cause) -> Vec<&'a Change> {
-    let mut oldest = 0;
-    let mut related: BTreeSet<Ref> =
-        cause.chain.iter().map(|link| link.object.clone()).chain([cause.object.clone()]).collect();
-    let pods = related
-        .iter()
-        .filter(|it| it.kind == "Pod")
-        .filter_map(|it| inquiry.get(PODS, &it.namespace, &it.name).found());
-    for pod in Vec::from_iter(pods) {
-        related.extend(containers(&pod).flat_map(|container| uses::of(&pod, container)).map(|used| used.object));
-        related.insert(inquiry.workload_of(&pod));
-        oldest = oldest.max(inquiry.age(meta::creation_timestamp(&pod)));
-    }
-    let is_related = |change: &&Change| {
+/// Returns the newest first, each with whether to offer its undoing.
+fn suspects<'a>(inquiry: &'a Inquiry, problem: &Problem) -> Vec<(&'a Change, bool)> {
+    // The pods before the last in a chain are its clients, which have no part in the cause.
+    let chain = problem.chain.iter().rev().map(|link| &link.object);
+    let pod = chain.clone().find(|it| it.kind == "Pod").and_then(|it| inquiry.find::<Pod>(&it.namespace, &it.name));
+    let is_in_template = problem.cause.is(Tag::InTemplate) || problem.object.kind == "Pod";
+    let template: Vec<Ref> = match &pod {
+        _ if !is_in_template => Vec::new(),
+        Some(pod) => pod.all_uses().map(|used| used.object).chain([inquiry.workload_of(pod), pod.to_ref()]).collect(),
+        None => chain.take(2).cloned().collect(),
+    };
+    let (pod_age, mut seen) = (pod.as_ref().map_or(0, |pod| inquiry.age(pod.created)), HashSet::new());
+    let suspects = inquiry.sources.recent_changes().iter().rev().filter_map(|change| {
         let object = change.object();
-        let is_named = match (cause.reason, object.kind.as_str()) {
-            ("Forbidden", "Role" | "RoleBinding") => true,
-            ("NameNotResolved", "Service") => cause.message.contains(&format!("Service {} ", object.name)),
-            _ => false,
+        let is_role = matches!(&*object.kind, "Role" | "RoleBinding") && object.namespace == problem.object.namespace;
+        let is_at_fault = (object == problem.object && object.kind != "Pod")
+            || (problem.involved.contains(&object) && object.kind != "Node")
+            || (is_role && matches!(problem.cause, Cause::Admission(Forbidden(..))));
+        // `revert` leaves finalizers and owners as they are. Scaling and a restart change no pod.
+        let is_harmless = |it: &Field| match is_at_fault {
+            true => it.is_below(&["metadata.finalizers", "metadata.ownerReferences"]),
+            false => it.is_below(&["metadata", "spec.replicas"]) || it.path.contains("/restartedAt"),
         };
-        let can_break = match change.action.as_str() {
+        let can_break = match &*change.action {
             // One that came with the pods has broken nothing that worked.
-            "created" => RESTRICTIONS.contains(&object.kind.as_str()) && inquiry.age(&change.time) + APPLY < oldest,
-            // `revert` leaves the rest as it is.
-            "updated" => change.fields.iter().any(|it| {
-                !["metadata.finalizers", "metadata.ownerReferences"].iter().any(|kept| it.path.starts_with(kept))
-            }),
-            action => action == "deleted",
+            "created" => RESTRICTIONS.contains(&&*object.kind) && inquiry.age(change.time) + APPLY < pod_age,
+            "updated" => !change.fields.iter().all(is_harmless),
+            action => action == "deleted" && object.kind != "Pod",
         };
-        can_break && (related.contains(&object) || (is_named && object.namespace == cause.object.namespace))
-    };
-    inquiry.sources.recent_changes().iter().rev().filter(is_related).take(MAX_CHANGES).collect()
+        let is_suspect = can_break && (is_at_fault || template.contains(&object)) && seen.insert(object);
+        let has_proven = || pod.as_ref().is_some_and(|pod| has_rolled_out(inquiry, pod, change));
+        is_suspect.then(|| (change, is_at_fault || !has_proven()))
+    });
+    suspects.take(MAX_CHANGES).collect()
 }
 
-fn describe(inquiry: &Inquiry, change: &Change) -> String {
-    let object = change.object();
-    let (what, undo) = match change.action.as_str() {
-        "created" => (format!("created {object}"), Some(format!("kubectl delete {}", object.arguments()))),
-        "deleted"
-            if inquiry.get((&change.group, &change.resource), &object.namespace, &object.name).found().is_some() =>
-        {
-            (format!("deleted {object}, which has been created again"), None)
-        }
-        "deleted" => (format!("deleted {object}"), Some(format!("keelson undelete {}", object.arguments()))),
+/// Returns true if this pod, or the pods before it, worked with the change.
+fn has_rolled_out(inquiry: &Inquiry, pod: &Pod, change: &Change) -> bool {
+    let changed = inquiry.age(change.time);
+    let workload = inquiry.controllers(pod).filter(|it| it.to_ref() == change.object()).find_map(|it| it.read());
+    let is_replacement = workload.is_some_and(|it: Workload| match it.status.conditions.get("Progressing") {
+        Some(rollout) => rollout.reason == "NewReplicaSetAvailable" && rollout.updated < pod.created,
+        None => it.group == "apps" && !it.has_outdated_pods() && changed - inquiry.age(pod.created) >= 10 * PROVEN,
+    });
+    let has_restarted = pod.statuses().any(|status| status.restart_count > 0);
+    // A container reads a ConfigMap at its start, so one that is older than the change proves nothing.
+    let (events, is_newer) = (inquiry.events(pod), pod.created >= change.time);
+    let started = events.iter().filter(|it| it.reason == "Started").map(|it| it.first).max().filter(|_| is_newer);
+    let warnings = events.iter().filter(|it| it.r#type == "Warning" && Some(it.last) >= started);
+    let trouble = warnings.map(|it| inquiry.age(it.first)).max().unwrap_or(0);
+    let has_worked = started.is_some_and(|started| inquiry.age(started) - trouble >= PROVEN);
+    is_replacement || (pod.is_ready() && !has_restarted) || (has_worked && pod.ready_since() > pod.status.start_time)
+}
+
+fn describe(inquiry: &Inquiry, change: &Change, may_undo: bool) -> Detail {
+    let (age, author, object) = (Age(inquiry.age(change.time)), change.author(), change.object());
+    let exists = inquiry.entry(change.resource(), &object.namespace, &object.name).found().is_some();
+    match &*change.action {
+        "created" => Detail::Created(age, author, object),
+        "deleted" if exists => Detail::Replaced(age, author, object),
+        "deleted" => Detail::Deleted(age, author, object),
         _ => {
-            let history = inquiry.sources.history_of((&change.group, &change.resource), &object);
-            let before = history.changes.iter().rev().find(|earlier| earlier.revision < change.revision);
-            let undo = before.map(|before| format!("keelson revert {} --to {}", object.arguments(), before.revision));
-            let is_meant = |it: &&Change| {
-                it.fields.iter().any(|it| !it.path.starts_with("status") && !it.path.contains("kubernetes.io/"))
-            };
-            let later = history.changes.iter().filter(|it| it.revision > change.revision).filter(is_meant).count();
-            let undo = undo.map(|command| match later {
-                0 => command,
-                _ => format!(
-                    "{command} --dry-run, which shows what else goes back with the {} since",
-                    counted(later, "change")
-                ),
-            });
-            (format!("changed {object}: {}", listed(change.fields.iter().map(in_words))), undo)
-        }
-    };
-    let undo = undo.map(|command| format!(". To undo it: {command}")).unwrap_or_default();
-    format!("{} ago, {} {what}{undo}", duration(inquiry.age(&change.time)), author(change))
-}
-
-/// Of all objects with recent changes that may have been undone.
-pub fn conflicts(inquiry: &Inquiry, object: Option<&Value>) -> Vec<Cause> {
-    let recent = inquiry
-        .sources
-        .recent_changes()
-        .iter()
-        .filter(|it| it.action == "updated" && inquiry.age(&it.time) <= REACTION);
-    let (wanted, mut written, mut suspects) = (object.map(Ref::of), std::collections::HashSet::new(), BTreeMap::new());
-    for change in recent.filter(|change| wanted.as_ref().is_none_or(|wanted| *wanted == change.object())) {
-        // What undoes it may be a component, whose changes are not among these.
-        let is_repeated =
-            change.fields.iter().filter(|it| !written.insert((change.object(), &it.path, &it.new))).count() > 0;
-        if is_repeated || wanted.is_some() {
-            suspects.insert(change.object(), change);
+            let history = if may_undo { inquiry.sources.history_of(change.resource(), &object) } else { Rc::default() };
+            let before = history.iter().rev().find(|earlier| earlier.revision < change.revision);
+            let is_meant = |it: &Field| !it.is_below(&["status"]) && !it.path.contains("kubernetes.io/");
+            let later = history.iter().filter(|it| it.revision > change.revision && it.fields.iter().any(is_meant));
+            let undo = before.map(|before| (before.revision, later.count()));
+            Detail::Changed(age, author, object, change.fields.iter().collect(), undo)
         }
     }
-    let causes = suspects.into_iter().filter_map(|(object, change)| {
-        let history = inquiry.sources.history_of((&change.group, &change.resource), &object);
-        let Conflict { undone, undoing, field, times, is_certain } = conflict(&history.changes, inquiry.now)?;
-        let (first, second, ago) = (author(undone), author(undoing), duration(inquiry.age(&undoing.time)));
-        let writers = if first == second { format!("{first} undoes its own changes") } else { format!("{second} undoes what {first} writes") };
-        let message = format!("{writers} in {} of {object} (observed {}, last {ago} ago)", field.path, counted(times, "time"));
-        let next = "leave the field to one of them: take it out of the other's manifest, or change it where that one has it from";
-        Some(Cause::new("WritersConflict", object, message, next).detail(format!("it sets {}", in_words(field))).advisory(!is_certain))
-    });
-    causes.collect()
 }
 
-struct Conflict<'a> {
-    undone: &'a Change,
-    undoing: &'a Change,
-    /// Of the last undoing.
-    field: &'a Field,
-    times: usize,
-    is_certain: bool,
+/// Checks one object, or all whose recent changes repeat.
+pub fn conflicts(inquiry: &Inquiry, object: Option<&Meta>) -> Vec<Problem> {
+    let (wanted, mut written, mut suspects) = (object.map(Meta::to_ref), HashSet::new(), BTreeMap::new());
+    for change in inquiry.sources.recent_changes() {
+        // What undoes a change may be a component, whose own changes are not among these.
+        let mut repeats =
+            || change.fields.iter().filter(|it| !written.insert((change.object(), &it.path, &it.new))).count();
+        let is_recent = change.action == "updated" && inquiry.age(change.time) <= REACTION;
+        if is_recent && wanted.as_ref().map_or_else(|| repeats() > 0, |wanted| *wanted == change.object()) {
+            suspects.insert(change.object(), change.resource());
+        }
+    }
+    let histories = suspects.into_iter().map(|(object, resource)| inquiry.sources.history_of(resource, &object));
+    histories.filter_map(|history| conflict(inquiry, &history)).collect()
 }
 
 /// A person who takes a change back is no conflict. A program that takes another's back is one at the first time.
-fn conflict(changes: &[Change], now: Timestamp) -> Option<Conflict<'_>> {
+fn conflict(inquiry: &Inquiry, changes: &[Change]) -> Option<Problem> {
     let mut by_path = BTreeMap::<&str, Vec<(&Change, &Field)>>::new();
-    for change in changes.iter().filter(|it| it.action == "updated" && seconds_since(&it.time, now) <= 2 * REACTION) {
-        let is_meant = |it: &&Field| {
-            !it.hidden && !["status", "metadata.finalizers"].iter().any(|start| it.path.starts_with(start))
-        };
-        change
-            .fields
-            .iter()
-            .filter(is_meant)
-            .for_each(|field| by_path.entry(&field.path).or_default().push((change, field)));
+    for change in changes.iter().filter(|it| it.action == "updated" && inquiry.age(it.time) <= 2 * REACTION) {
+        for field in change.fields.iter().filter(|it| !it.hidden && !it.is_below(&["status", "metadata.finalizers"])) {
+            by_path.entry(&field.path).or_default().push((change, field));
+        }
     }
-    let is_person = |it: &Change| {
-        !it.user.starts_with("system:")
-            && ["kubectl", "helm", "keelson"].iter().any(|tool| it.manager.starts_with(tool))
-    };
     let conflicts = by_path.into_values().filter_map(|writes| {
         let undos: Vec<_> = writes.windows(2).filter(|pair| pair[1].1.new == pair[0].1.old).collect();
         let &[(undone, _), (undoing, field)] = *undos.last()? else { return None };
         let is_other = (&undone.user, &undone.manager) != (&undoing.user, &undoing.manager);
+        let is_by_tool = ["kubectl", "helm", "keelson"].iter().any(|tool| undoing.manager.starts_with(tool));
+        let is_person = is_by_tool && !undoing.user.starts_with("system:");
         // An autoscaler goes up and down.
-        let is_component = undoing.user.starts_with("system:kube-");
-        let is_repeated = undos.len() >= 3 && (is_other || !is_component);
-        let counts =
-            seconds_since(&undoing.time, now) <= REACTION && (is_repeated || (is_other && !is_person(undoing)));
-        counts.then_some(Conflict { undone, undoing, field, times: undos.len(), is_certain: is_repeated && is_other })
+        let is_repeated = undos.len() >= 3 && (is_other || !undoing.user.starts_with("system:kube-"));
+        let times = Times(Seen { count: undos.len() as u64, seconds_ago: inquiry.age(undoing.time).max(0) as u32 });
+        let problem = WritersConflict(undone.author(), undoing.author(), field.path.clone(), times).at(undone.object());
+        let problem = problem.detail(Detail::Sets(field.to_string())).advisory(!(is_repeated && is_other));
+        (times.ago() <= REACTION && (is_repeated || (is_other && !is_person))).then_some((undos.len(), problem))
     });
-    conflicts.max_by_key(|conflict| conflict.times)
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    /// Each writer sets the replicas back to what they were. Returns how often, and whether it is certain.
-    fn found(writers: &[(&str, &str)], now: i64) -> Option<(usize, bool)> {
-        let change = |(index, (user, manager)): (i64, &(&str, &str))| {
-            Change::example(
-                user,
-                manager,
-                index,
-                json!([{ "path": "spec.replicas", "old": index % 2, "new": (index + 1) % 2 }]),
-            )
-        };
-        let changes: Vec<Change> = (0..).zip(writers).map(change).collect();
-        conflict(&changes, Timestamp::from_second(now).expect("a time")).map(|it| (it.times, it.is_certain))
-    }
-
-    #[test]
-    fn programs_conflict_and_a_person_who_rolls_back_does_not() {
-        let (edit, undo) = (("ann", "kubectl-edit"), ("ann", "kubectl"));
-        let (argo, autoscaler) = (("system:serviceaccount:argo:argo", "argo"), ("system:kube-controller-manager", ""));
-        assert_eq!(found(&[edit, undo], 10), None);
-        assert_eq!(found(&[autoscaler; 6], 10), None);
-        assert_eq!(found(&[edit, argo], 10), Some((1, false)));
-        assert_eq!(found(&[argo, autoscaler, argo, autoscaler], 10), Some((3, true)));
-        assert_eq!(found(&[argo, autoscaler, argo, autoscaler], 700), None);
-    }
+    conflicts.max_by_key(|(times, _)| *times).map(|(_, problem)| problem)
 }

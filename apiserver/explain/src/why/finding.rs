@@ -2,29 +2,38 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use serde::Serialize;
-use serde_json::Value;
+use serde::{Serialize, Serializer};
+use serde_json::json;
 
-use crate::objects::Ref;
+use super::causes::{Cause, Detail, Tag};
+use crate::model::{Any, Meta};
+use crate::objects::{PODS, Ref};
+use crate::view::Visible;
 
 /// A recorded message may quote a whole object.
 const MAX_MESSAGE_LENGTH: usize = 1500;
+const MAX_AFFECTED: usize = 100;
 
 #[derive(Default)]
 pub struct Finding {
     /// How the object is, in a few words.
     pub state: String,
-    /// The most likely to matter first. None: nothing is wrong with it, or nothing yet.
-    pub causes: Vec<Cause>,
+    /// The most likely to matter comes first.
+    pub problems: Vec<Problem>,
 }
 
 impl Finding {
-    pub fn new(state: impl Into<String>, causes: impl IntoIterator<Item = Cause>) -> Finding {
-        Finding { state: state.into(), causes: causes.into_iter().collect() }
+    pub fn new(state: impl Into<String>, problems: impl IntoIterator<Item = Problem>) -> Finding {
+        Finding { state: state.into(), problems: problems.into_iter().collect() }
     }
 
     pub fn fine(state: impl Into<String>) -> Finding {
         Finding::new(state, None)
+    }
+
+    pub fn and(mut self, problems: impl IntoIterator<Item = Problem>) -> Finding {
+        self.problems.extend(problems);
+        self
     }
 }
 
@@ -34,103 +43,115 @@ pub struct Link {
     pub state: String,
 }
 
-/// What is asked of another component once it is known that a cause is shown.
-pub enum Evidence {
-    Log {
-        pod: Value,
-        container: String,
-        previous: bool,
-    },
-    /// The scheduler's verdict on each node for this pod.
-    Nodes(Ref),
+/// A container's log, which is read only once it is known that its problem is shown.
+pub struct LogSource {
+    pub pod: Ref,
+    pub container: String,
+    pub previous: bool,
 }
 
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Cause {
-    /// In CamelCase, for scripts.
-    pub reason: &'static str,
-    /// The one to change. It may be what is missing.
+/// A cause where it was found, with all that follows from it.
+pub struct Problem {
+    pub cause: Cause,
+    /// The object to change. It may be what is missing.
     pub object: Ref,
-    /// A whole statement, which names its objects.
-    pub message: String,
-    pub details: Vec<String>,
+    pub details: Vec<Detail>,
+    pub log_source: Option<LogSource>,
     pub log: Vec<String>,
-    /// What to do.
-    pub next: String,
-    /// From the object that was asked about down to where the cause was recorded.
+    /// The way from the object that was asked about to where the cause was recorded.
     pub chain: Vec<Link>,
-    /// In an overview, the workloads and other objects that show it.
+    /// The workloads and other objects that show the problem.
     pub affected: BTreeSet<Ref>,
-    /// Causes with the same reason and key are one.
-    #[serde(skip)]
-    key: String,
-    /// It may well be meant so, or pass in a moment. Only who asks about the object is told.
-    #[serde(skip)]
+    /// Further objects that have a part in the cause. A question about one of them finds the problem too.
+    pub involved: Vec<Ref>,
     pub is_advisory: bool,
-    /// The change that began the rollout is not to blame.
-    #[serde(skip)]
-    pub is_of_any_rollout: bool,
-    #[serde(skip)]
-    pub evidence: Option<Evidence>,
+    key: String,
+    is_shared: bool,
 }
 
-impl Cause {
-    pub fn new(reason: &'static str, object: Ref, message: impl AsRef<str>, next: impl Into<String>) -> Cause {
-        let words = message.as_ref().split_whitespace().collect::<Vec<_>>().join(" ");
-        Cause {
-            reason,
-            key: object.arguments(),
-            object,
-            message: words.trim_end_matches('.').chars().take(MAX_MESSAGE_LENGTH).collect(),
-            details: Vec::new(),
-            log: Vec::new(),
-            next: next.into(),
-            chain: Vec::new(),
-            affected: BTreeSet::new(),
-            is_advisory: false,
-            is_of_any_rollout: false,
-            evidence: None,
-        }
+pub trait Locate: Into<Cause> {
+    fn of(self, object: &Meta) -> Problem {
+        self.at(object.to_ref())
     }
 
-    /// By default, a cause is one with those of its reason and its object.
-    pub fn keyed(self, key: impl AsRef<str>) -> Cause {
-        Cause { key: format!("{} {}", self.object.namespace, key.as_ref()), ..self }
+    fn at(self, object: Ref) -> Problem {
+        let (details, log_source, log, chain, affected, involved, key, is_shared) = Default::default();
+        let cause: Cause = self.into();
+        let is_advisory = cause.is(Tag::Advisory);
+        Problem { cause, object, details, log_source, log, chain, affected, involved, is_advisory, key, is_shared }
+    }
+}
+
+impl<T: Into<Cause>> Locate for T {}
+
+impl Problem {
+    /// Problems with the same reason are one if they are of the same object, or of pods of one workload. A key tells them apart.
+    pub fn keyed(self, key: impl ToString) -> Problem {
+        Problem { key: key.to_string(), ..self }
     }
 
-    pub fn detail(mut self, detail: impl Into<Option<String>>) -> Cause {
+    /// Makes the problem one with all of the same reason and key, whatever their objects are.
+    pub fn shared(self, key: impl ToString) -> Problem {
+        Problem { is_shared: true, ..self.keyed(key) }
+    }
+
+    pub fn detail(mut self, detail: impl Into<Option<Detail>>) -> Problem {
         self.details.extend(detail.into());
         self
     }
 
-    pub fn advisory(self, is_advisory: bool) -> Cause {
-        Cause { is_advisory, ..self }
-    }
-
-    pub fn affecting(mut self, object: Ref) -> Cause {
-        self.affected.insert(object);
+    pub fn involving(mut self, object: Ref) -> Problem {
+        self.involved.push(object);
         self
     }
 
-    pub fn with(self, evidence: Evidence) -> Cause {
-        Cause { evidence: Some(evidence), ..self }
+    pub fn advisory(self, is_advisory: bool) -> Problem {
+        Problem { is_advisory, ..self }
+    }
+
+    /// Replaces the cause with a deeper one, and keeps the former as its effect.
+    pub fn deepen(&mut self, cause: impl Into<Cause>) {
+        self.details.insert(0, Detail::Effect(self.message()));
+        self.cause = cause.into();
+    }
+
+    pub fn message(&self) -> String {
+        let line = Vec::from_iter(self.cause.words(&self.object).0.split_whitespace()).join(" ");
+        line.trim_end_matches('.').chars().take(MAX_MESSAGE_LENGTH).collect()
     }
 }
 
-/// One of each, in the order in which they first came; what may be meant comes last.
-pub fn merged(causes: Vec<Cause>) -> Vec<Cause> {
-    let (mut all, mut indices): (Vec<Cause>, HashMap<_, usize>) = Default::default();
-    for cause in causes {
-        match indices.get(&(cause.reason, cause.key.clone())) {
-            Some(&index) if all[index].is_advisory && !cause.is_advisory => all[index] = cause,
-            Some(&index) => all[index].affected.extend(cause.affected),
-            None => {
-                indices.insert((cause.reason, cause.key.clone()), all.len());
-                all.push(cause);
-            }
-        }
+impl Serialize for Problem {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let entry = json!({
+            "reason": self.cause.reason(), "object": self.object, "message": self.message(),
+            "details": Vec::from_iter(self.details.iter().map(Detail::to_string)), "log": self.log,
+            "next": self.cause.words(&self.object).1, "chain": self.chain,
+            "affected": Vec::from_iter(self.affected.iter().take(MAX_AFFECTED)),
+        });
+        entry.serialize(serializer)
     }
-    all.sort_by_key(|cause| cause.is_advisory);
+}
+
+/// Keeps one of each problem, in the order in which they first came. The advisory ones come last.
+pub fn merged(view: &Visible, problems: impl Iterator<Item = Problem>) -> Vec<Problem> {
+    let (mut all, mut indices) = (Vec::<Problem>::new(), HashMap::new());
+    for mut problem in problems {
+        let owner = (!problem.is_shared).then(|| {
+            let Ref { kind, namespace, name } = &problem.object;
+            let pod = (kind == "Pod").then(|| view.lookup::<Any>(PODS, namespace, name).found()).flatten();
+            pod.map_or_else(|| problem.object.clone(), |pod| view.workload_of(&pod))
+        });
+        let index = *indices.entry((problem.cause.reason(), owner, problem.key.clone())).or_insert(all.len());
+        let Some(known) = all.get_mut(index) else {
+            all.push(problem);
+            continue;
+        };
+        if known.is_advisory && !problem.is_advisory {
+            std::mem::swap(known, &mut problem);
+        }
+        known.affected.extend(problem.affected);
+    }
+    all.sort_by_key(|problem| problem.is_advisory);
     all
 }

@@ -3,20 +3,18 @@
 use std::cell::{OnceCell, RefCell};
 use std::collections::{HashMap, HashSet};
 use std::rc::Rc;
-use std::sync::Arc;
 
 use apiserver_core::observed::Observed;
-use apiserver_history::History;
 use jiff::SignedDuration;
-use keelson_objects::meta;
 use keelson_wire::node::listeners_response::Listener;
-use serde_json::Value;
 
 use crate::cache::Entry;
-use crate::objects::{Ref, Resource, mentions};
-use crate::view::history::{self, Change, Changes};
-use crate::view::nodes::{self, OfNodes};
-use crate::view::{View, agent, servers};
+use crate::model::Pod;
+use crate::objects::{Ref, Resource, values_after};
+use crate::view::Visible;
+use crate::view::components::Components;
+use crate::view::history::Change;
+use crate::view::nodes::OfNodes;
 
 /// How far back a change counts as recent.
 const RECENT: SignedDuration = SignedDuration::from_hours(1);
@@ -30,140 +28,105 @@ const MAX_INSPECTIONS: usize = 60;
 const MAX_WORKLOADS: usize = 3;
 
 pub struct Sources<'a> {
-    view: &'a View,
-    history: Option<Arc<History>>,
-    /// Empty for all.
-    namespace: String,
+    pub view: &'a Visible,
+    pub ask: &'a dyn Components,
+    /// The empty namespace stands for all.
+    pub namespace: &'a str,
+    known: Known,
+}
+
+#[derive(Default)]
+struct Known {
     nodes: OnceCell<OfNodes>,
     servers: OnceCell<Observed>,
-    recent: OnceCell<Changes>,
-    noticed: OnceCell<Noticed>,
-    histories: RefCell<HashMap<Ref, Rc<Changes>>>,
-    logs: RefCell<HashSet<Ref>>,
-    examined: RefCell<HashSet<Ref>>,
-    /// By UID.
+    recent: OnceCell<Vec<Change>>,
+    histories: RefCell<HashMap<Ref, Rc<[Change]>>>,
+    /// The key is the pod's UID.
     listeners: RefCell<HashMap<String, Option<Rc<[Listener]>>>>,
+    /// For each workload, the UID of the pod that stands for it.
+    samples: RefCell<HashMap<Ref, String>>,
+    noticed: OnceCell<Noticed>,
 }
 
 /// What makes a pod worth a look although its status is well.
 #[derive(Default)]
 struct Noticed {
-    uids: HashSet<Vec<u8>>,
-    /// By namespace, in quotes: its own name, or that of a ConfigMap or Secret that has changed.
+    uids: HashSet<String>,
+    /// For each namespace, the names of pods with denied requests, and of ConfigMaps and Secrets that have changed.
     names: HashMap<String, HashSet<String>>,
 }
 
 impl<'a> Sources<'a> {
-    pub fn new(view: &'a View, history: Option<Arc<History>>, namespace: &str) -> Sources<'a> {
-        let (nodes, servers, recent, noticed, histories, logs, examined, listeners) = Default::default();
-        Sources {
-            view,
-            history,
-            namespace: namespace.to_owned(),
-            nodes,
-            servers,
-            recent,
-            noticed,
-            histories,
-            logs,
-            examined,
-            listeners,
-        }
+    pub fn new(view: &'a Visible, ask: &'a dyn Components, namespace: &'a str) -> Sources<'a> {
+        Sources { view, ask, namespace, known: Known::default() }
     }
 
     pub fn nodes(&self) -> &OfNodes {
-        self.nodes.get_or_init(|| {
-            if self.view.may_observe(&self.namespace) {
-                return nodes::observe(self.view, &self.namespace, false);
+        self.known.nodes.get_or_init(|| {
+            if self.view.may_observe(self.namespace) {
+                return self.ask.nodes(self.namespace, false);
             }
-            self.view.note(
-                "You may not read the logs of pods, so their lookups, connections and requests were not checked.",
-            );
+            self.view.note("You may not read the logs of pods, so their lookups and connections were not checked.");
             OfNodes::default()
         })
     }
 
     pub fn servers(&self) -> &Observed {
-        self.servers.get_or_init(|| servers::observe(self.view))
+        self.known.servers.get_or_init(|| self.ask.servers())
     }
 
-    fn changes(&self, parameters: &[(&str, &str)]) -> Changes {
-        let Some(history) = &self.history else {
-            self.view.note("This API server keeps no history, so recent changes were not checked.");
-            return Changes::default();
-        };
-        history::changes(self.view, history, parameters).unwrap_or_else(|error| {
-            if error.code() != 403 {
-                self.view.note(format!("Recent changes were not checked: {}.", error.status().message));
-            }
-            Changes::default()
+    /// Returns the changes by people and tools, the oldest first.
+    pub fn recent_changes(&self) -> &[Change] {
+        self.known.recent.get_or_init(|| {
+            let since = (self.view.now - RECENT).to_string();
+            self.ask.changes(&[("namespace", self.namespace), ("since", &since), ("limit", MAX_RECENT_CHANGES)])
         })
     }
 
-    /// By people and tools, the oldest first.
-    pub fn recent_changes(&self) -> &[Change] {
-        let read = || {
-            let since = (self.view.now - RECENT).to_string();
-            self.changes(&[("namespace", &self.namespace), ("since", &since), ("limit", MAX_RECENT_CHANGES)])
-        };
-        &self.recent.get_or_init(read).changes
-    }
-
-    /// By anybody, the oldest first.
-    pub fn history_of(&self, (group, resource): Resource, object: &Ref) -> Rc<Changes> {
-        let mut histories = self.histories.borrow_mut();
+    /// Returns the changes by anybody, the oldest first.
+    pub fn history_of(&self, (group, resource): Resource, object: &Ref) -> Rc<[Change]> {
+        let mut histories = self.known.histories.borrow_mut();
         if histories.len() == MAX_HISTORIES && !histories.contains_key(object) {
             self.view.note(format!("The history of only {MAX_HISTORIES} objects was checked."));
             return Rc::default();
         }
         let named =
             [("group", group), ("resource", resource), ("namespace", &object.namespace), ("name", &object.name)];
-        let read = || Rc::new(self.changes(&[&named[..], &[("limit", MAX_CHANGES_PER_OBJECT)]].concat()));
+        let read = || self.ask.changes(&[&named[..], &[("limit", MAX_CHANGES_PER_OBJECT)]].concat()).into();
         histories.entry(object.clone()).or_insert_with(read).clone()
     }
 
-    /// True once for a workload, and only for a few.
-    pub fn may_read_log(&self, workload: Ref) -> bool {
-        let mut logs = self.logs.borrow_mut();
-        logs.len() < MAX_WORKLOADS && logs.insert(workload)
+    /// Returns true for the first pod of each of the first few workloads.
+    pub fn is_sample(&self, pod: &Pod) -> bool {
+        let (mut samples, workload) = (self.known.samples.borrow_mut(), self.view.workload_of(pod));
+        let has_room = samples.len() < MAX_WORKLOADS || samples.contains_key(&workload);
+        has_room && *samples.entry(workload).or_insert_with(|| pod.uid.clone()) == pod.uid
     }
 
-    /// Likewise.
-    pub fn may_examine(&self, workload: &Ref) -> bool {
-        let mut examined = self.examined.borrow_mut();
-        examined.len() < MAX_WORKLOADS && examined.insert(workload.clone())
-    }
-
-    /// None where it cannot be known.
-    pub fn listeners(&self, pod: &Value) -> Option<Rc<[Listener]>> {
-        let mut known = self.listeners.borrow_mut();
-        if known.len() == MAX_INSPECTIONS && !known.contains_key(meta::uid(pod)) {
+    pub fn listeners(&self, pod: &Pod) -> Option<Rc<[Listener]>> {
+        let mut known = self.known.listeners.borrow_mut();
+        if known.len() == MAX_INSPECTIONS && !known.contains_key(&pod.uid) {
             self.view.note(format!("The listening ports of only {MAX_INSPECTIONS} pods were checked."));
             return None;
         }
-        known.entry(meta::uid(pod).to_owned()).or_insert_with(|| agent::listeners(self.view, pod).map(Rc::from)).clone()
+        known.entry(pod.uid.clone()).or_insert_with(|| self.ask.listeners(pod).map(Rc::from)).clone()
     }
 
-    /// Whether any source may have something about the pod. It is not parsed for that.
-    pub fn may_know_of(&self, pod: &Entry) -> bool {
-        const UID: &[u8] = br#""uid":""#;
-        let Noticed { uids, names } = self.noticed.get_or_init(|| self.notice());
-        let has_uid = || {
-            let json = pod.to_json();
-            let starts = memchr::memmem::find_iter(&json, UID).map(|at| &json[at + UID.len()..]);
-            starts.filter_map(|rest| rest.split(|byte| *byte == b'"').next()).any(|uid| uids.contains(uid))
-        };
-        (!uids.is_empty() && has_uid())
-            || names.get(pod.namespace()).into_iter().flatten().any(|name| mentions(pod, name))
+    /// Returns false only if no source has anything about the pod. The pod is not parsed for that.
+    pub fn may_know_of(&self, pod: &Entry, json: &[u8]) -> bool {
+        let Noticed { uids, names } = self.known.noticed.get_or_init(|| self.notice());
+        let has =
+            |key, known: &HashSet<String>| !known.is_empty() && values_after(json, key).any(|it| known.contains(it));
+        // The second is the end of both `name` and `secretName`.
+        has(r#""uid":""#, uids) || names.get(pod.namespace()).is_some_and(|names| has(r#"ame":""#, names))
     }
 
     fn notice(&self) -> Noticed {
-        let mut noticed = Noticed { uids: self.nodes().uids().map(Vec::from).collect(), ..Noticed::default() };
-        let denied = self.servers().denials.iter().map(|it| (it.namespace.clone(), it.what.pod.clone()));
-        let changed =
-            self.recent_changes().iter().map(Change::object).filter(|it| matches!(&*it.kind, "ConfigMap" | "Secret"));
-        for (namespace, name) in denied.chain(changed.map(|it| (it.namespace, it.name))).filter(|it| !it.1.is_empty()) {
-            noticed.names.entry(namespace).or_default().insert(format!("\"{name}\""));
+        let mut noticed = Noticed { uids: self.nodes().uids().map(str::to_owned).collect(), ..Noticed::default() };
+        let denied = self.servers().denials.iter().map(|it| (&it.namespace, &it.what.pod));
+        let changed = self.recent_changes().iter().filter(|it| matches!(&*it.kind, "ConfigMap" | "Secret"));
+        for (namespace, name) in denied.chain(changed.map(|it| (&it.namespace, &it.name))) {
+            noticed.names.entry(namespace.clone()).or_default().insert(name.clone());
         }
         noticed
     }

@@ -1,239 +1,174 @@
 //! PersistentVolumeClaims and PersistentVolumes.
 
-use keelson_objects::meta;
 use keelson_objects::quantity::Quantity;
-use keelson_objects::selector::label::Selector;
-use keelson_objects::storage::damage::{DATA_IS_GONE, DATA_LOST, DATA_PRESENT, RECOVER_VOLUME};
-use keelson_objects::storage::{PROVISIONED_BY, SELECTED_NODE, directories, sized};
-use keelson_process::terminal::quoted;
-use serde_json::Value;
+use keelson_objects::storage::damage::{DATA_LOST, DATA_PRESENT};
+use keelson_objects::storage::{PROVISIONED_BY, PROVISIONER, SELECTED_NODE, directories, sized};
+use keelson_standby::{Freshness, MAX_DATA_LOSS, REQUEST, Summary, max_data_loss};
 
-use super::configuration::missing;
-use super::finding::{Cause, Finding};
-use super::inquiry::Inquiry;
-use crate::fields::Fields;
-use crate::objects::{PODS, Ref, Resource, VOLUMES, between, claims_of, duration, listed, node_of, phase};
-use crate::view::{Lookup, parsed};
+use super::nodes;
+use super::prelude::*;
 
 const CLASSES: Resource = ("storage.k8s.io", "storageclasses");
-/// Seconds that a provisioner may take.
+/// Seconds in which a controller that runs reacts, and those that a provisioner may take.
+const PROMPT: i64 = 3;
 const PROVISIONING: i64 = 20;
 /// Seconds within which a volume and a claim count as made for each other.
 const TOGETHER: i64 = 300;
 
-pub fn claim(inquiry: &Inquiry, claim: &Value) -> Finding {
-    let (this, spec) = (Ref::of(claim), claim.sub("spec"));
-    let (class, volume) = (spec.text("storageClassName"), spec.text("volumeName"));
-    if phase(claim) == "Bound" {
-        let passed_over = || inquiry.is_direct.then(|| passed_over(inquiry, claim))?;
-        let finding = Finding::new("is bound", lost_data(inquiry, claim, volume).or_else(passed_over));
-        return super::standbys::of_claim(inquiry, claim, finding);
-    }
-    let state = format!("is {}", phase(claim));
-    if !volume.is_empty() && (phase(claim) == "Lost" || matches!(inquiry.get(VOLUMES, "", volume), Lookup::Missing)) {
-        return Finding::new(
-            state,
-            [missing(inquiry, VOLUMES, Ref::new("PersistentVolume", "", volume), &this.to_string())],
-        );
-    }
+pub fn claim(inquiry: &Inquiry, claim: &Claim) -> Finding {
+    let (class, volume, phase) = (&claim.spec.storage_class_name, &claim.spec.volume_name, &claim.status.phase);
+    let state = format!("is {phase}");
+    let missing = match &**phase {
+        "Bound" => return bound(inquiry, claim),
+        "Lost" => inquiry.unless_found(VOLUMES, "", volume, claim.to_ref()),
+        _ => non_empty(volume).and_then(|volume| inquiry.if_missing(VOLUMES, "", volume, claim)),
+    };
     let events = inquiry.events(claim);
-    let Some(event) = events.first() else { return Finding::fine(state) };
-    let recorded = event.text("message");
-    let cause = match event.text("reason") {
+    let Some(event) = events.first().filter(|_| missing.is_none()) else { return Finding::new(state, missing) };
+    let mut failures = events.iter().filter(|event| event.reason == "ProvisioningFailed");
+    let failed = |event: &Event| NoVolume(event.message.clone()).of(claim);
+    let problem = match &*event.reason {
         "WaitForFirstConsumer" | "WaitForPodScheduled" => {
             // The provisioner of images says before a node is chosen that no node or no data source will do.
-            let is_obstacle = |event: &&Value| {
-                event.text("reason") == "ProvisioningFailed"
-                    && event.sub("source").text("component") == sized::PROVISIONER
-                    && meta::annotation(claim, sized::SOURCE_NODE).is_none()
-            };
-            let obstacle = events.iter().find(is_obstacle).map(|event| not_provisioned(&this, event));
-            return Finding::new(
-                "gets its volume when a pod that uses it gets a node",
-                unscheduled_user(inquiry, claim).or(obstacle),
-            );
+            let early = failures.find(|event| event.source.component == sized::PROVISIONER);
+            let early = early.filter(|_| claim.annotation(sized::SOURCE_NODE).is_none()).map(failed);
+            let problem = unscheduled_user(inquiry, claim).or(early);
+            return Finding::new("gets its volume when a pod that uses it gets a node", problem);
         }
-        "ProvisioningFailed" if recorded.starts_with("storageclass") && recorded.ends_with("not found") => {
-            let is_there = inquiry.get(CLASSES, "", class).found().is_some();
-            (!is_there).then(|| missing(inquiry, CLASSES, Ref::new("StorageClass", "", class), &this.to_string()))
+        "ProvisioningFailed" if recorded::lacks_class(&event.message) => {
+            inquiry.unless_found(CLASSES, "", class, claim.to_ref())
         }
-        "ExternalProvisioning" => {
-            let failed = events.iter().find(|event| event.text("reason") == "ProvisioningFailed");
-            let (age, provisioner) = (
-                inquiry.age(event.text("firstTimestamp")),
-                between(recorded, "provisioner '", "'").unwrap_or("of its class"),
-            );
-            let silent = || {
-                let message =
-                    format!("the provisioner {provisioner} has not made a volume for {this} in {}", duration(age));
-                let next = match provisioner {
-                    directories::PROVISIONER | sized::PROVISIONER => "see whether the controllers run: keelson status",
-                    _ => "install or repair that provisioner, or use another StorageClass",
-                };
-                Cause::new("NoProvisioner", this.clone(), message, next).keyed(provisioner).advisory(age < PROVISIONING)
-            };
-            failed.map(|failed| not_provisioned(&this, failed)).or_else(|| (age >= 3).then(silent))
-        }
-        _ if event.text("type") == "Warning" || event.text("reason") == "FailedBinding" => {
-            Some(not_provisioned(&this, event))
-        }
-        _ => None,
+        "ExternalProvisioning" => failures.next().map(failed).or_else(|| {
+            let (age, name) = (inquiry.age(event.first), claim.annotation(PROVISIONER).unwrap_or("of its class"));
+            let cause =
+                NoProvisioner(name.into(), Age(age), matches!(name, directories::PROVISIONER | sized::PROVISIONER));
+            (age >= PROMPT).then(|| cause.of(claim).shared(name).advisory(age < PROVISIONING))
+        }),
+        reason => (event.r#type == "Warning" || reason == "FailedBinding").then(|| failed(event)),
     };
-    Finding::new(state, cause.map(|cause| with_misfits(inquiry, claim, cause)))
+    let problem = problem.map(|problem| problem.involving(Ref::new("StorageClass", "", class)));
+    Finding::new(state, problem.map(|problem| with_misfits(inquiry, claim, problem)))
+}
+
+fn bound(inquiry: &Inquiry, claim: &Claim) -> Finding {
+    let (name, request) = (&claim.spec.volume_name, claim.annotation(REQUEST));
+    let invalid = max_data_loss(request, claim.annotation(MAX_DATA_LOSS)).err();
+    let problem = lost_data(inquiry, claim, name).or_else(|| passed_over(inquiry, claim));
+    let mut finding =
+        Finding::new("is bound", problem).and(invalid.map(|why| InvalidStandby(why.to_string()).of(claim)));
+    let volume = request.and_then(|_| inquiry.get(VOLUMES, "", name).found()).unwrap_or_default();
+    if let Some(summary) = Summary::of(&volume, |name| inquiry.get(NODES, "", name).found(), inquiry.now.as_second()) {
+        finding.state += &format!(", with its standby on {summary}");
+        if !summary.is_current {
+            let mut events = inquiry.events(claim).into_iter();
+            let why = events.find(|event| matches!(&*event.reason, "VolumeFailoverWaits" | "StandbyNotUpdated"));
+            let is_ahead = keelson_standby::Volume::of_value(&volume).freshness() == Freshness::Ahead;
+            finding
+                .problems
+                .push(StandbyBehind(summary, is_ahead).of(claim).detail(why.map(|it| Detail::Quote(it.message))));
+        }
+    }
+    finding.and(lost_node(inquiry, name))
+}
+
+pub fn volume(inquiry: &Inquiry, volume: &PersistentVolume) -> Finding {
+    let problem = match &*volume.status.phase {
+        "Bound" => lost_data(inquiry, volume, &volume.name).or_else(|| lost_node(inquiry, &volume.name)),
+        "Failed" => Some(ReclaimFailed(volume.status.message.clone()).of(volume)),
+        _ => is_retained(volume).then(|| Released(volume.spec.claim_ref.name.clone()).of(volume)),
+    };
+    Finding::new(format!("is {}", volume.status.phase), problem)
+}
+
+fn is_retained(volume: &PersistentVolume) -> bool {
+    volume.status.phase == "Released" && volume.spec.persistent_volume_reclaim_policy == "Retain"
+}
+
+/// Returns the node on whose disk a built-in provisioner has made the volume.
+pub fn node_of(inquiry: &Inquiry, volume: &str) -> Option<Node> {
+    inquiry.find("", inquiry.find::<PersistentVolume>("", volume)?.labels.get(directories::NODE)?)
+}
+
+fn lost_node(inquiry: &Inquiry, volume: &str) -> Option<Problem> {
+    nodes::outage(inquiry, &node_of(inquiry, volume).filter(|node| !node.is_ready())?)
+}
+
+/// `object` is the volume or its claim, which both get the agent's events.
+pub fn lost_data(inquiry: &Inquiry, object: &Meta, volume: &str) -> Option<Problem> {
+    let newest = inquiry.events(object).into_iter().find(|event| matches!(&*event.reason, DATA_LOST | DATA_PRESENT))?;
+    let problem = VolumeDataLost(volume.into()).of(object).shared(volume).detail(Detail::Quote(newest.message));
+    let node = node_of(inquiry, volume).map(|node| node.to_ref());
+    (newest.reason == DATA_LOST).then(|| node.into_iter().fold(problem, Problem::involving))
 }
 
 /// With `WaitForFirstConsumer` it is the scheduler that has a volume made.
-fn unscheduled_user(inquiry: &Inquiry, claim: &Value) -> Option<Cause> {
-    let this = Ref::of(claim);
-    let is_bypassing = |pod: &Value| {
-        !node_of(pod).is_empty()
-            && claims_of(pod).contains(&this.name)
-            && inquiry.age(meta::creation_timestamp(pod)) >= 3
-            && meta::annotation(claim, SELECTED_NODE).is_none()
-    };
-    let pod = parsed(&inquiry.mentioning(PODS, &this.namespace, &[&this.name])).find(is_bypassing)?;
-    let message = format!(
-        "{this} waits for the scheduler to place its first pod (WaitForFirstConsumer), and {} skips the scheduler by its nodeName",
-        Ref::of(&pod)
-    );
-    Some(Cause::new(
-        "SchedulerSkipped",
-        this,
-        message,
-        "use a nodeSelector on kubernetes.io/hostname instead of nodeName",
-    ))
+fn unscheduled_user(inquiry: &Inquiry, claim: &Claim) -> Option<Problem> {
+    let pod = users(inquiry, claim).find(|pod| inquiry.age(pod.created) >= PROMPT)?;
+    claim.annotation(SELECTED_NODE).is_none().then(|| SchedulerSkipped(pod.to_ref()).of(claim))
 }
 
-/// A volume without a class that was made along with a claim, which got the default class and with it a new volume.
-pub fn passed_over(inquiry: &Inquiry, claim: &Value) -> Option<Cause> {
-    let (this, mut spec) = (Ref::of(claim), claim.sub("spec").clone());
-    let managers = claim.sub("metadata").items("managedFields");
-    let is_chosen = managers.iter().any(|it| it.at(&["fieldsV1", "f:spec"]).get("f:storageClassName").is_some());
-    let class = spec.as_object_mut()?.remove("storageClassName")?;
-    if is_chosen || managers.is_empty() || !inquiry.may_list(VOLUMES, "") {
+/// Returns the pods that use a claim and have a node.
+pub fn users(inquiry: &Inquiry, claim: &Meta) -> impl Iterator<Item = Pod> {
+    let pods = inquiry.mentioning::<Pod>(&claim.namespace, &claim.name);
+    pods.filter(|pod| !pod.spec.node_name.is_empty() && pod.claims().contains(&claim.name))
+}
+
+/// Finds a volume without a class that was made along with a claim, which got the default class and with it a new volume.
+pub fn passed_over(inquiry: &Inquiry, claim: &Claim) -> Option<Problem> {
+    let (class, managers) =
+        (non_empty(&claim.spec.storage_class_name).filter(|_| inquiry.is_direct())?, claim.managers());
+    if managers.is_empty() || managers.iter().any(|it| it.fields_v1.pointer("/f:spec/f:storageClassName").is_some()) {
         return None;
     }
-    let age = |object: &Value| inquiry.age(meta::creation_timestamp(object));
-    let words = this.name.split('-').filter(|word| !["pv", "pvc", "volume", "claim"].contains(word));
-    let is_alike = |it: &Value| {
-        it.at(&["spec", "capacity", "storage"]) == spec.at(&["resources", "requests", "storage"])
-            || words.clone().any(|word| meta::name(it).split('-').any(|own| own == word))
-    };
-    let is_meant = |it: &Value| (age(it) - age(claim)).abs() <= TOGETHER && is_alike(it) && misfit(it, &spec).is_none();
-    let volume = parsed(&inquiry.mentioning(VOLUMES, "", &[r#""phase":"Available""#])).find(is_meant)?;
-    let message = format!(
-        "{this} names no storageClassName, so it got the default class {class} and a new volume, and not {}, which has no class",
-        Ref::of(&volume)
-    );
-    let next = r#"if it was meant for that one, make another claim with storageClassName: "", and copy what this one has before you delete it"#;
-    Some(Cause::new("DefaultClass", this, message, next).advisory(true))
+    let words = claim.name.split('-').filter(|word| !["pv", "pvc", "volume", "claim"].contains(word));
+    let volume = inquiry.mentioning::<PersistentVolume>("", r#""phase":"Available""#).find(|volume| {
+        let has_word = words.clone().any(|word| volume.name.split('-').any(|own| own == word));
+        let is_alike = has_word || volume.spec.capacity.storage == claim.spec.resources.requests.storage;
+        let is_as_old = (inquiry.age(volume.created) - inquiry.age(claim.created)).abs() <= TOGETHER;
+        is_alike && is_as_old && misfit(volume, claim, "").is_none()
+    })?;
+    Some(DefaultClass(class.into(), volume.to_ref()).of(claim))
 }
 
 /// Adds the volumes that may have been meant for a claim. One that it names, or the only one of its class, is the cause.
-fn with_misfits(inquiry: &Inquiry, claim: &Value, mut cause: Cause) -> Cause {
-    let spec = claim.sub("spec");
-    let rank = |volume: &Value| match volume.sub("spec") {
-        _ if meta::name(volume) == spec.text("volumeName") => 0,
-        own if own.sub("claimRef").text("name") == meta::name(claim)
-            && own.sub("claimRef").text("namespace") == meta::namespace(claim) =>
-        {
-            0
-        }
-        _ if meta::annotation(volume, PROVISIONED_BY).is_some() => 2,
-        own if own.text("storageClassName") == spec.text("storageClassName") => 1,
-        _ => 2,
-    };
-    let volumes = inquiry.entries_if_allowed(VOLUMES, "");
-    let mut misfits: Vec<_> =
-        parsed(&volumes).filter_map(|it| Some((rank(&it), misfit(&it, spec)?, offer(&it)))).collect();
-    misfits.sort();
-    let is_only = |rank: u8| misfits.iter().filter(|it| it.0 == rank).count() == 1;
-    if misfits.first().is_some_and(|(rank, ..)| *rank < 2 && is_only(*rank)) {
-        let (_, why, next) = misfits.remove(0);
-        let (this, next) =
-            (Ref::of(claim), next.unwrap_or("make the claim and that PersistentVolume agree".to_owned()));
-        cause =
-            Cause::new("NoVolume", this.clone(), format!("{this} gets no volume: {why}"), next).detail(cause.message);
+fn with_misfits(inquiry: &Inquiry, claim: &Claim, mut problem: Problem) -> Problem {
+    let class = &claim.spec.storage_class_name;
+    let [mut named, mut of_class, mut others]: [Vec<Problem>; 3] = Default::default();
+    for volume in inquiry.all::<PersistentVolume>("").filter(|volume| volume.status.phase != "Bound") {
+        let is_reserved =
+            volume.spec.claim_ref.name == claim.name && volume.spec.claim_ref.namespace == claim.namespace;
+        let group = match volume.annotation(PROVISIONED_BY) {
+            _ if is_reserved || volume.name == claim.spec.volume_name => &mut named,
+            None if volume.spec.storage_class_name == *class => &mut of_class,
+            _ => &mut others,
+        };
+        group.extend(misfit(&volume, claim, class).map(|cause| cause.of(claim).involving(volume.to_ref())));
     }
-    cause.details.extend(misfits.into_iter().take(5).map(|(_, why, _)| why));
-    cause
+    let closest = if named.is_empty() { &mut of_class } else { &mut named };
+    if closest.len() == 1 {
+        problem = closest.remove(0).detail(Detail::Symptom(problem.message()));
+    }
+    problem.details.extend([named, of_class, others].iter().flatten().take(5).map(|it| Detail::Quote(it.message())));
+    problem
 }
 
-/// Why a volume that is not in use does not do for a claim with this spec.
-fn misfit(volume: &Value, claim: &Value) -> Option<String> {
-    let own = Some(volume.sub("spec")).filter(|_| phase(volume) != "Bound")?;
-    let (size, wanted) = (own.sub("capacity").text("storage"), claim.at(&["resources", "requests"]).text("storage"));
-    let why = if own.text("storageClassName") != claim.text("storageClassName") {
-        format!("has the class {:?}, and the claim {:?}", own.text("storageClassName"), claim.text("storageClassName"))
-    } else if phase(volume) == "Released" {
-        "is Released: it is kept for a claim that was deleted, as its spec.claimRef says".to_owned()
-    } else if size.parse::<Quantity>().ok() < wanted.parse().ok() {
-        format!("has {size}, and the claim asks for {wanted}")
-    } else if claim.strings("accessModes").any(|mode| own.strings("accessModes").all(|it| it != mode)) {
-        format!("has only the access modes {}", listed(own.strings("accessModes")))
-    } else if own.text("volumeMode") != claim.text("volumeMode") {
-        format!("has the volumeMode {}", own.text("volumeMode"))
-    } else if claim.present("selector")
-        && Selector::from_value(claim.sub("selector")).is_ok_and(|it| !it.matches(volume))
-    {
-        "lacks the labels that the claim's selector asks for".to_owned()
+/// Returns why a volume that is not in use would not do for the claim if that had this class.
+fn misfit(volume: &PersistentVolume, claim: &Claim, class: &str) -> Option<StorageCause> {
+    let (this, own, wanted) = (volume.to_ref(), &volume.spec, &claim.spec);
+    let (capacity, request) = (&own.capacity.storage, &wanted.resources.requests.storage);
+    Some(if own.storage_class_name != class {
+        OtherClass(this, own.storage_class_name.clone(), class.into())
+    } else if is_retained(volume) {
+        StillReleased(this, own.claim_ref.name.clone())
+    } else if capacity.parse::<Quantity>().ok() < request.parse().ok() {
+        TooSmall(this, capacity.clone(), request.clone())
+    } else if wanted.access_modes.iter().any(|mode| !own.access_modes.contains(mode)) {
+        OtherAccess(this, own.access_modes.iter().collect())
+    } else if own.volume_mode != wanted.volume_mode {
+        OtherMode(this, own.volume_mode.clone())
+    } else if !wanted.selector.parse().matches(&volume.labels) {
+        OtherLabels(this)
     } else {
-        format!("is reserved for the claim {}", own.sub("claimRef").sub("name").as_str()?)
-    };
-    Some(format!("{} {why}", Ref::of(volume)))
-}
-
-fn not_provisioned(claim: &Ref, event: &Value) -> Cause {
-    let next =
-        "set a storageClassName that can provide it, or create a PersistentVolume of its class, size and access modes";
-    Cause::new("NoVolume", claim.clone(), format!("{claim} gets no volume: {}", event.text("message")), next)
-}
-
-/// Of a claim or a volume, by the newest event that tells.
-fn lost_data(inquiry: &Inquiry, object: &Value, volume: &str) -> Option<Cause> {
-    let newest =
-        inquiry.events(object).into_iter().find(|event| [DATA_LOST, DATA_PRESENT].contains(&event.text("reason")));
-    newest.filter(|event| event.text("reason") == DATA_LOST).map(|event| data_lost(object, volume, &event))
-}
-
-/// Of a pod that has not started a container since it last missed a volume's data.
-pub fn waits_for_lost_data(inquiry: &Inquiry, pod: &Value) -> Option<Cause> {
-    let tells = |event: &Value| event.text("reason") == "Started" || event.text("message").contains(DATA_IS_GONE);
-    let event = inquiry.events(pod).into_iter().find(tells).filter(|event| event.text("reason") == "FailedMount")?;
-    Some(data_lost(pod, between(event.text("message"), "volume \"", "\"")?, &event))
-}
-
-fn data_lost(object: &Value, volume: &str, event: &Value) -> Cause {
-    let path = between(event.text("message"), "the directory ", " is missing").unwrap_or("its directory");
-    let message = format!("the data of the PersistentVolume {volume} is gone: {path} is missing on its node");
-    Cause::new(DATA_LOST, Ref::of(object), message, RECOVER_VOLUME.replace("NAME", volume)).keyed(volume)
-}
-
-/// For a volume that is retained. It stays reserved for a claim of the earlier name, so that no other tenant's claim gets its data.
-fn offer(volume: &Value) -> Option<String> {
-    let patch = r#"'{"spec":{"claimRef":{"uid":null,"resourceVersion":null}}}'"#;
-    let is_kept = phase(volume) == "Released" && volume.sub("spec").text("persistentVolumeReclaimPolicy") == "Retain";
-    is_kept.then(|| {
-        format!(
-            "to offer it with its data to a new claim {}: kubectl patch pv {} -p {patch}. For another claim, correct spec.claimRef too",
-            volume.at(&["spec", "claimRef"]).text("name"),
-            quoted(meta::name(volume))
-        )
+        Reserved(this, non_empty(&own.claim_ref.name)?.into())
     })
-}
-
-pub fn volume(inquiry: &Inquiry, volume: &Value) -> Finding {
-    let this = Ref::of(volume);
-    let cause = match phase(volume) {
-        "Bound" => lost_data(inquiry, volume, meta::name(volume)),
-        "Failed" => {
-            let message = format!("{this} cannot be reclaimed: {}", volume.sub("status").text("message"));
-            Some(Cause::new("ReclaimFailed", this, message, "remove its data yourself, and delete it"))
-        }
-        _ => offer(volume).map(|next| {
-            Cause::new("Released", this.clone(), format!("{this} is kept for a claim that was deleted"), next)
-                .advisory(true)
-        }),
-    };
-    Finding::new(format!("is {}", phase(volume)), cause)
 }

@@ -135,14 +135,19 @@ fn lines(report: &Report) -> Vec<String> {
     lines
 }
 
-fn in_one_line(cause: &Cause, width: usize) -> String {
+/// Names the affected objects that the message does not name.
+fn affected(cause: &Cause) -> Option<String> {
     let others: Vec<String> =
         cause.affected.iter().map(Ref::to_string).filter(|other| !cause.message.contains(other)).collect();
-    let affects = match others.as_slice() {
-        [] => String::new(),
-        [first, second, third, _, ..] => format!(" (affects {first}, {second}, {third} and {} more)", others.len() - 3),
-        few => format!(" (affects {})", few.join(", ")),
-    };
+    match others.as_slice() {
+        [] => None,
+        [first, second, third, _, ..] => Some(format!("{first}, {second}, {third} and {} more", others.len() - 3)),
+        few => Some(few.join(", ")),
+    }
+}
+
+fn in_one_line(cause: &Cause, width: usize) -> String {
+    let affects = affected(cause).map(|others| format!(" (affects {others})")).unwrap_or_default();
     format!("{:<width$}  {}{affects}", namespace(cause), cause.message)
 }
 
@@ -155,16 +160,14 @@ fn namespace(cause: &Cause) -> &str {
 
 fn in_full(object: &Ref, report: &Report) -> Vec<String> {
     let mut lines = Vec::from_iter((report.allowed == Some(true)).then(|| format!("{object} {}.", report.state)));
-    // A symptom is a part of the message of its cause.
-    let is_told =
-        |it: &&Cause| report.causes.iter().any(|other| other.message.ends_with(&format!("meanwhile {}", it.message)));
-    let causes: Vec<&Cause> = report.causes.iter().filter(|it| !is_told(it)).collect();
+    let causes = &report.causes;
     for cause in causes.iter().take(IN_FULL) {
         let heading = if lines.is_empty() { "Cause" } else { "Also" };
         lines.extend((!lines.is_empty()).then(String::new));
         lines.push(format!("{heading}: {}", cause.message));
         lines.extend(cause.details.iter().map(|detail| format!("  {detail}")));
         lines.extend(cause.log.iter().map(|line| format!("  | {line}")));
+        lines.extend(affected(cause).map(|others| format!("  it affects {others}")));
         for (depth, link) in cause.chain.iter().enumerate() {
             let branch = if depth == 0 { String::new() } else { format!("{}└ ", "  ".repeat(depth - 1)) };
             let heading = if depth == 0 { "Chain:" } else { "      " };

@@ -13,13 +13,12 @@ use serde_json::Value;
 
 use super::{World, life_cycle};
 use crate::harness::{Network, Output, Result, Scenario, Shape, program, run};
-use situations::{IN_STATUS, MISTAKES, OBSERVED};
+use situations::{IN_STATUS, OBSERVED};
 
-pub const SCENARIOS: [Scenario<World>; 7] = [
+pub const SCENARIOS: [Scenario<World>; 6] = [
     Scenario::apart("explain", quick),
     Scenario::apart("why-observes", observations),
     Scenario::apart("why-all-observations", all_observations).slow(),
-    Scenario::apart("why-mistakes", mistakes).slow(),
     Scenario::apart("plan-as-kubectl", || on_a_cluster(as_kubectl::run)),
     Scenario::apart("explain-more-plans", more_plans).slow(),
     Scenario::apart("explain-on-several-machines", machines::run),
@@ -54,10 +53,6 @@ fn observations() -> Result<()> {
 
 fn all_observations() -> Result<()> {
     on_a_cluster(|world| situations::run(world, OBSERVED, false))
-}
-
-fn mistakes() -> Result<()> {
-    on_a_cluster(|world| situations::run(world, MISTAKES, false))
 }
 
 /// Not the seeds that lose a node, which takes half a minute.

@@ -11,7 +11,6 @@ use crate::harness::{Result, eventually};
 
 pub const IN_STATUS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/data/situations.txt");
 pub const OBSERVED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/data/observations.txt");
-pub const MISTAKES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/data/mistakes.txt");
 const SHORTHANDS: [(&str, &str); 5] = [
     ("VISIT", r#""timeout 3 wget -qO- --header 'Host: NAMESPACE.test' $NODE/hostname""#),
     (

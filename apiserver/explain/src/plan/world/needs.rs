@@ -6,9 +6,8 @@ use serde_json::{Value, json};
 
 use super::{Provision, World};
 use crate::fields::Fields;
-use crate::objects::{
-    CLAIMS, NODES, PODS, Ref, Resource, claims_of, group_and_kind, has_ended, is_leaving, mentions, node_of,
-};
+use crate::model::{Config, Object as _, Pod, Volume};
+use crate::objects::{CLAIMS, NODES, PODS, Ref, Resource, group_and_kind, is_leaving, mentions, node_of};
 use crate::plan::pods;
 use crate::plan::workloads::owner_of;
 use crate::view::{Lookup, parsed};
@@ -18,7 +17,7 @@ impl World<'_> {
         self.admission.written.get(object).filter(|it| group_and_kind(it).0 == group).cloned()
     }
 
-    /// As [`View::get`](crate::view::View::get) would give it after what the plan has done so far.
+    /// As [`Visible::get`](crate::view::Visible::get) would give it after what the plan has done so far.
     pub fn get(&self, resource: Resource, object: &Ref) -> Lookup {
         let stored = || self.view.get(resource, &object.namespace, &object.name);
         match self.written(resource, object).map_or_else(stored, Lookup::Found) {
@@ -27,7 +26,7 @@ impl World<'_> {
         }
     }
 
-    /// The same for [`View::outline`](crate::view::View::outline).
+    /// The same for [`Visible::outline`](crate::view::Visible::outline).
     pub fn outline(&self, resource: Resource, object: &Ref) -> Option<Value> {
         let found =
             self.written(resource, object).or_else(|| self.view.outline(resource, &object.namespace, &object.name));
@@ -35,27 +34,28 @@ impl World<'_> {
     }
 
     /// The present pods that stay, and use the object.
-    pub fn users(&self, object: &Value, uses: impl Fn(&Value) -> bool) -> Vec<Ref> {
+    pub fn users(&self, object: &Value, uses: impl Fn(&Pod) -> bool) -> Vec<Ref> {
         let mut pods = self.view.entries(PODS, meta::namespace(object));
         pods.retain(|pod| mentions(pod, meta::name(object)));
         let is_replaced = |pod: &Value| {
             let owner = owner_of(self.view, pod).and_then(|owner| self.workloads.get(meta::uid(&owner)));
             owner.is_some_and(|tracked| tracked.is_applied)
         };
-        let stays = |pod: &Value| !self.gone.contains(meta::uid(pod)) && !has_ended(pod) && !node_of(pod).is_empty();
-        parsed(&pods).filter(|pod| stays(pod) && uses(pod) && !is_replaced(pod)).map(|pod| Ref::of(&pod)).collect()
+        let stays = |pod: &Pod| !self.gone.contains(&pod.uid) && !pod.has_ended() && !pod.spec.node_name.is_empty();
+        pods.retain(|entry| Pod::parse(entry.to_json()).is_some_and(|pod| stays(&pod) && uses(&pod)));
+        parsed(&pods).filter(|pod| !is_replaced(pod)).map(|pod| Ref::of(&pod)).collect()
     }
 
     /// Why the pod cannot start on any node. What the caller may not read is taken to be there.
     pub fn lack_of(&mut self, pod: &Value) -> Option<String> {
-        let namespace = meta::namespace(pod);
-        for used in pods::uses(pod, namespace).iter().filter(|used| !used.is_optional) {
+        let (namespace, typed) = (meta::namespace(pod), Pod::from_value(pod));
+        for used in typed.all_uses().filter(|used| !used.source.optional) {
             let found = match self.get(used.resource, &used.object) {
                 Lookup::Found(found) => found,
                 Lookup::Missing => return Some(format!("{} does not exist", used.object)),
                 Lookup::Hidden => continue,
             };
-            if let Some(key) = used.missing_key(&found) {
+            if let Some(key) = Config::from_value(&found).lacks(used.source) {
                 return Some(format!("{} has no key {key}", used.object));
             }
         }
@@ -74,10 +74,8 @@ impl World<'_> {
         if let Some((_, object)) = named.first() {
             return Some(format!("{object} does not exist"));
         }
-        let ephemeral = pods::ephemeral_claims(pod);
-        let mut claims = claims_of(pod);
-        claims.retain(|name| !ephemeral.iter().any(|claim| meta::name(claim) == name));
-        claims.iter().find_map(|name| self.lack_of_claim(&Ref::new("PersistentVolumeClaim", namespace, name)))
+        let mut claims = typed.spec.volumes.iter().filter_map(Volume::claim);
+        claims.find_map(|name| self.lack_of_claim(&Ref::new("PersistentVolumeClaim", namespace, name)))
     }
 
     fn lack_of_claim(&mut self, claim: &Ref) -> Option<String> {

@@ -3,7 +3,8 @@
 use keelson_questions::scheduler::Outcome;
 
 use super::{NewPod, World};
-use crate::objects::{NODES, PODS, Ref, claims_of, counted};
+use crate::model::{Object as _, Pod};
+use crate::objects::{NODES, PODS, Ref, counted};
 use crate::plan::effects::{Effect, Type};
 
 impl World<'_> {
@@ -13,6 +14,7 @@ impl World<'_> {
             let is_new_claim = |name: String| {
                 self.admission.written.contains_key(&Ref::new("PersistentVolumeClaim", &key.namespace, &name))
             };
+            let has_new_claim = || Pod::from_value(pod).claims().into_iter().any(is_new_claim);
             let (r#type, node, message) = match (outcome.clone(), lacks) {
                 (_, Some(lacks)) => (Type::CannotStart, String::new(), lacks.clone()),
                 (Some(Outcome::Placed { node, equals: equals @ 1.., .. }), _) if self.view.may_list(NODES, "") => {
@@ -21,9 +23,7 @@ impl World<'_> {
                 (Some(Outcome::Placed { node, .. }), _) => {
                     (Type::PodStarts, self.shown(&node).to_owned(), String::new())
                 }
-                (Some(Outcome::Unfit(why)), _)
-                    if why.contains("unbound immediate") && claims_of(pod).into_iter().any(is_new_claim) =>
-                {
+                (Some(Outcome::Unfit(why)), _) if why.contains("unbound immediate") && has_new_claim() => {
                     (Type::Unforeseen, String::new(), "whether its new PersistentVolumeClaim gets a volume".to_owned())
                 }
                 (Some(Outcome::Unfit(why)), _) if self.view.may_list(NODES, "") => (Type::NoRoom, String::new(), why),

@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::{End, Provision, TIMEOUT, World, key};
 use crate::advisers::Adviser;
-use crate::fields::Fields;
+use crate::model::{Object as _, Pod};
 use crate::objects::{CLAIMS, PODS, Ref, has_ended, is_leaving, is_ready, listed, node_of};
 use crate::plan::admission::Rejection;
 use crate::plan::effects::{Effect, Type};
@@ -118,7 +118,7 @@ impl World<'_> {
             };
             if steps.iter().any(waits) {
                 let names = listed(unready.iter().map(|pod| Ref::new("Pod", "", meta::name(pod))));
-                effects.push(match unready.iter().all(|pod| is_starting(view, pod)) {
+                effects.push(match unready.iter().all(|pod| is_starting(view, &Pod::from_value(pod))) {
                     true => Effect::of(Type::Unforeseen, owner, format!("it goes on only if {names} becomes ready")),
                     false => {
                         Effect::of(Type::RolloutWaits, owner, format!("it does not go on while {names} is not ready"))
@@ -131,13 +131,9 @@ impl World<'_> {
     }
 }
 
-fn is_starting(view: &View, pod: &Value) -> bool {
-    let is_well = |container: &Value| {
-        let reason = container.at(&["state", "waiting"]).text("reason");
-        container.int("restartCount").unwrap_or(0) == 0
-            && ["", "ContainerCreating", "PodInitializing"].contains(&reason)
-    };
-    !node_of(pod).is_empty()
-        && view.age(meta::creation_timestamp(pod)) < STARTING
-        && pod.sub("status").items("containerStatuses").iter().all(is_well)
+fn is_starting(view: &View, pod: &Pod) -> bool {
+    let mut waiting = pod.statuses().flat_map(|status| &status.state.waiting);
+    let has_failed = pod.statuses().any(|status| status.restart_count > 0)
+        || waiting.any(|state| !matches!(&*state.reason, "ContainerCreating" | "PodInitializing"));
+    !pod.spec.node_name.is_empty() && view.age(pod.created) < STARTING && !has_failed
 }

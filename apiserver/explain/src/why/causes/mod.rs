@@ -1,0 +1,142 @@
+//! All that `why` can find: each cause with its data, its message and its advice.
+//!
+//! A row of a table reads `Variant(data) as Reason [Tags]: message, advice;`. Scripts go by the reason, so it never changes; without
+//! `as` it is the variant's name. The texts are format strings, in parentheses if they have arguments. `this` is the object to change,
+//! and `{this:#}` adds its namespace for a command. A message states the cause alone: what follows from it is a [`Detail`].
+
+macro_rules! text {
+    (($($arguments:tt)*)) => { format!($($arguments)*) };
+    ($text:literal) => { std::fmt::format(format_args!($text)) };
+}
+
+macro_rules! causes {
+    (
+        enum $name:ident in $area:ident about $this:ident $common:tt;
+        $($(#[$doc:meta])* $variant:ident $(($($field:ident: $type:ty),*))? $(as $reason:ident)? $([$($tag:ident),*])?:
+            $message:tt, $next:tt;)*
+    ) => {
+        pub enum $name {
+            $($(#[$doc])* $variant $(($($type),*))?),*
+        }
+
+        impl From<$name> for super::Cause {
+            fn from(cause: $name) -> super::Cause {
+                super::Cause::$area(cause)
+            }
+        }
+
+        #[cfg(test)]
+        impl $name {
+            pub const VARIANTS: &[&str] = &[$(stringify!($variant)),*];
+        }
+
+        impl super::Row for $name {
+            fn names(&self) -> &'static [&'static str] {
+                match self { $(Self::$variant { .. } => &[stringify!($variant) $(, stringify!($reason))?]),* }
+            }
+
+            fn is(&self, tag: super::Tag) -> bool {
+                use super::Tag::*;
+                $common.contains(&tag) || match self { $(Self::$variant { .. } => [$($($tag),*)?].contains(&tag)),* }
+            }
+
+            fn words(&self, $this: &Ref) -> (String, String) {
+                match self { $(Self::$variant $(($($field),*))? => (text!($message), text!($next))),* }
+            }
+        }
+    };
+}
+
+mod admission;
+mod details;
+mod manifests;
+mod network;
+mod nodes;
+mod objects;
+mod pods;
+mod routes;
+mod storage;
+pub mod words;
+mod workloads;
+
+use crate::objects::Ref;
+use crate::paths::Fault;
+pub use pods::{FailedProbe, LogHint, PodCause};
+pub use routes::{RouteCause, Sent};
+pub use {
+    admission::AdmissionCause, details::Detail, manifests::ManifestCause, network::NetworkCause, nodes::NodeCause,
+};
+pub use {objects::ObjectCause, storage::StorageCause, workloads::WorkloadCause};
+
+pub enum Cause {
+    Admission(AdmissionCause),
+    Manifest(ManifestCause),
+    Network(NetworkCause),
+    Node(NodeCause),
+    Object(ObjectCause),
+    Path(Fault),
+    Pod(PodCause),
+    Route(RouteCause),
+    Storage(StorageCause),
+    Workload(WorkloadCause),
+}
+
+#[derive(Clone, Copy, PartialEq)]
+pub enum Tag {
+    /// The cause may be intended, or pass in a moment, so an overview leaves it out.
+    Advisory,
+    /// The cause is intended too often to be taken for the explanation of a symptom.
+    OftenMeant,
+    /// An application fails, and the cause does not say why.
+    Symptom,
+    /// A container does not start, with an error that may hide a mistake tagged [`BreaksStart`](Tag::BreaksStart).
+    FailedStart,
+    BreaksStart,
+    /// Another pod template may mend it.
+    InTemplate,
+    /// To undo a recent change would not mend it, or would do harm.
+    NoUndo,
+}
+
+trait Row {
+    /// Returns the variant's name, and then the reason if that is another.
+    fn names(&self) -> &'static [&'static str];
+    fn is(&self, tag: Tag) -> bool;
+    fn words(&self, this: &Ref) -> (String, String);
+}
+
+impl Cause {
+    /// The faults of paths are worded beside the code that finds them.
+    fn row(&self) -> Result<&dyn Row, &Fault> {
+        Ok(match self {
+            Cause::Admission(row) => row,
+            Cause::Manifest(row) => row,
+            Cause::Network(row) => row,
+            Cause::Node(row) => row,
+            Cause::Object(row) => row,
+            Cause::Path(fault) => return Err(fault),
+            Cause::Pod(row) => row,
+            Cause::Route(row) => row,
+            Cause::Storage(row) => row,
+            Cause::Workload(row) => row,
+        })
+    }
+
+    #[cfg(test)]
+    pub fn variant(&self) -> &'static str {
+        self.row().map_or_else(Fault::reason, |row| row.names()[0])
+    }
+
+    pub fn reason(&self) -> &'static str {
+        self.row().map_or_else(Fault::reason, |row| row.names().last().expect("a row has a name"))
+    }
+
+    pub fn is(&self, tag: Tag) -> bool {
+        self.row().map_or(tag == Tag::NoUndo, |row| row.is(tag))
+    }
+
+    /// Returns the message and the advice.
+    pub fn words(&self, this: &Ref) -> (String, String) {
+        self.row().map_or_else(|fault| (fault.message(), fault.next()), |row| row.words(this))
+    }
+}

@@ -1,0 +1,71 @@
+//! The causes in volumes and their claims.
+
+use keelson_objects::storage::damage::RECOVER_VOLUME;
+use keelson_process::terminal::quoted;
+
+use super::words::{Age, List, size};
+use crate::objects::Ref;
+
+const AGREE: &str = "make the claim and that PersistentVolume agree";
+
+causes! {
+    enum StorageCause in Storage about this [NoUndo];
+
+    NoProvisioner(provisioner: String, age: Age, is_built_in: bool):
+        "the provisioner {provisioner} has not made a volume for {this} in {age}",
+        ("{}", match is_built_in {
+            true => "see whether the controllers run: keelson status",
+            false => "install or repair that provisioner, or use another StorageClass",
+        });
+    SchedulerSkipped(pod: Ref):
+        "{pod} skips the scheduler by its nodeName, and {this} waits for the scheduler to place it (WaitForFirstConsumer)",
+        "use a nodeSelector on kubernetes.io/hostname instead of nodeName";
+    DefaultClass(class: String, volume: Ref) [Advisory]:
+        "{this} names no storageClassName, so it got the default class {class:?} and a new volume, and not {volume}, which has no class",
+        "if it was meant for that one, make another claim with storageClassName: \"\", and copy what this one has before you delete it";
+    NoVolume(recorded: String): "{this} gets no volume: {recorded}",
+        "set a storageClassName that can provide it, or create a PersistentVolume of its class, size and access modes";
+    OtherClass(volume: Ref, class: String, wanted: String) as NoVolume:
+        "{volume} has the class {class:?}, and {this} {wanted:?}", "{AGREE}";
+    TooSmall(volume: Ref, capacity: String, wanted: String) as NoVolume:
+        "{volume} has {capacity}, and {this} asks for {wanted}", "{AGREE}";
+    OtherAccess(volume: Ref, modes: List) as NoVolume: "{volume} has only the access modes {modes}, unlike {this}", "{AGREE}";
+    OtherMode(volume: Ref, mode: String) as NoVolume: "{volume} has the volumeMode {mode}, unlike {this}", "{AGREE}";
+    OtherLabels(volume: Ref) as NoVolume: "{volume} lacks the labels that the selector of {this} asks for", "{AGREE}";
+    Reserved(volume: Ref, claim: String) as NoVolume: "{volume} is reserved for the claim {claim}, and not for {this}", "{AGREE}";
+    StillReleased(volume: Ref, claim: String) as NoVolume:
+        "{volume} is Released: it is kept for a claim that was deleted, and not given to {this}", ("{}", offer(volume, claim));
+    Released(claim: String) [Advisory]: "{this} is kept for a claim that was deleted", ("{}", offer(this, claim));
+    ReclaimFailed(recorded: String): "{this} cannot be reclaimed: {recorded}", "remove its data yourself, and delete it";
+    VolumeDataLost(volume: String): "the data of the PersistentVolume {volume} is gone: its directory is missing on its node",
+        ("{}", RECOVER_VOLUME.replace("NAME", volume));
+
+    SharedMemoryFull(used: u64, total: u64) as VolumeFull: ("/dev/shm of {this} is full: {} of {} are used", size(used), size(total)),
+        "mount an emptyDir with medium: Memory at /dev/shm";
+    VolumeFull(volume: String, used: u64, total: u64):
+        ("the volume {volume} of {this} is full: {} of {} are used", size(used), size(total)),
+        "delete what it does not need, or enlarge it (an emptyDir by sizeLimit)";
+    ClaimFull(claim: Ref, used: u64, total: u64) as VolumeFull:
+        ("{claim} of {this} is full: {} of {} are used", size(used), size(total)),
+        "delete what it does not need, or enlarge the claim or the disk that it lies on";
+    NoInodes(volume: String, used: u64, total: u64) as VolumeFull:
+        "the volume {volume} of {this} has no inodes left: {used} of {total} are used", "delete files in it";
+
+    InvalidStandby(why: String): "{this} never fails over by itself: {why}", "correct the annotation";
+    StandbyBehind(summary: keelson_standby::Summary, is_ahead: bool): "{this} has no current standby: {summary}",
+        ("{}", match (format!("keelson volume failover {}/{}", this.namespace, this.name), summary.lag_seconds) {
+            _ if summary.node.is_none() => "add a node that has room for the volume and can run its pods".to_owned(),
+            (command, _) if *is_ahead => format!("the cluster was restored from before a failover. To go on with the newer data: {command}"),
+            (command, Some(_)) => format!("if the volume's node is lost, give up the latest writes: {command}"),
+            (_, None) => "see that the standby's node runs and has room, and wait for the copy".to_owned(),
+        });
+}
+
+/// The volume stays reserved for a claim of the earlier name, so that no other tenant's claim gets its data.
+fn offer(volume: &Ref, claim: &str) -> String {
+    let (name, patch) = (quoted(&volume.name), r#"'{"spec":{"claimRef":{"uid":null,"resourceVersion":null}}}'"#);
+    format!(
+        "to offer it with its data to a new claim {claim}: kubectl patch pv {name} -p {patch}. \
+         For another claim, correct spec.claimRef too"
+    )
+}

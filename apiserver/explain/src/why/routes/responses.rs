@@ -1,0 +1,93 @@
+//! The errors that the gateway has sent for an Ingress or a route.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use keelson_wire::observation::Response;
+use keelson_wire::observation::response::Reason;
+
+use crate::why::prelude::*;
+
+/// `has_problem` tells that the objects behind the route have one, which explains a backend that cannot be reached.
+pub fn of_route(inquiry: &Inquiry, route: &Route, has_problem: bool) -> Vec<Problem> {
+    let (age, mut kinds, mut unrouted) = (inquiry.age(route.last_written()), BTreeMap::<_, Vec<_>>::new(), Vec::new());
+    // What came before the route's last edit, or while that was on its way to the gateway, says nothing about it.
+    for it in inquiry.sources.nodes().responses.iter().filter(|it| Times::sum(it.seen).ago() + 1 < age) {
+        if (&it.kind, &it.namespace, &it.name) == (&route.kind, &route.namespace, &route.name) {
+            // The gateway's own errors come first.
+            kinds.entry((it.error.is_empty(), it.status, &it.error)).or_default().push(it);
+        } else if it.name.is_empty() && it.status == 404 && inquiry.is_direct() {
+            unrouted.push(it);
+        }
+    }
+    let routed = kinds.values().filter_map(|all| of_kind(route, all, has_problem));
+    routed.chain(without_rule(inquiry, route, unrouted).filter(|_| inquiry.may_observe(&route.namespace))).collect()
+}
+
+fn of_kind(route: &Route, all: &[&Response], has_problem: bool) -> Option<Problem> {
+    let last = all.iter().min_by_key(|response| response.seen.map(|seen| seen.seconds_ago))?;
+    let (times, never) = (Times::sum(all.iter().filter_map(|it| it.seen)), all.iter().all(|it| !it.has_succeeded));
+    let sent = Sent { route: route.to_ref(), status: last.status, error: last.error.clone(), times };
+    let cause = match last.reason() {
+        Reason::BodyTooLarge => BodyTooLarge(sent),
+        Reason::RateLimit => RateLimited(sent),
+        Reason::ConnectionLimit => ConnectionsLimited(sent),
+        Reason::AddressNotAllowed => AddressNotAllowed(sent),
+        Reason::SignOnFailed => SignOnFailed(sent),
+        Reason::Overloaded => BackendOverloaded(sent),
+        // These pass with every start of a pod, so they count only while nothing else explains them and they go on.
+        Reason::ConnectTimeout | Reason::ConnectFailed if has_problem || times.ago() > 15 || !times.is_ongoing() => {
+            return None;
+        }
+        Reason::ConnectTimeout => BackendSilent(sent),
+        Reason::ConnectFailed => BackendUnreachable(sent),
+        Reason::Untrusted => BackendUntrusted(sent),
+        Reason::ResponseTimeout => BackendTimeout(sent),
+        Reason::InvalidResponse if !never => BackendBroke(sent),
+        reason @ (Reason::InvalidResponse | Reason::NoTls) => {
+            ProtocolMismatch(sent, last.protocol.clone(), reason == Reason::NoTls)
+        }
+        // Clients bring on the gateway's other errors.
+        Reason::Other if !last.error.is_empty() => return None,
+        Reason::Other => match last.status {
+            300..400 => RedirectLoop(times),
+            400 if never && last.protocol == "HTTP" => ProtocolMismatch(sent, last.protocol.clone(), false),
+            404 => wrong_path(route, &last.path, never)?(times),
+            _ => return None,
+        },
+    };
+    let problem = cause.of(route).detail(Detail::LastRequest(format!("{}{}", last.host, last.path)));
+    Some(if times.is_ongoing() { problem } else { problem.advisory(true) })
+}
+
+/// A backend that has served other requests is only blamed if it does not know the rule's own path.
+fn wrong_path(route: &Route, path: &str, has_never_succeeded: bool) -> Option<fn(Times) -> RouteCause> {
+    let mut prefixes = route.paths().filter_map(|rule| non_empty(rule.path.trim_end_matches('/')));
+    let prefix = prefixes.find(|prefix| path.starts_with(prefix));
+    let has_filter = route.spec.rules.iter().flat_map(|rule| &rule.filters).any(|it| it.r#type == "URLRewrite");
+    let rewrites = has_filter || route.annotation("nginx.ingress.kubernetes.io/rewrite-target").is_some();
+    let counts = (prefix.is_some() || rewrites) && (has_never_succeeded || prefix == Some(path.trim_end_matches('/')));
+    counts.then_some(if rewrites { BadRewrite } else { PrefixKept })
+}
+
+fn without_rule(inquiry: &Inquiry, route: &Route, unrouted: Vec<&Response>) -> Option<Problem> {
+    let name = |response: &Response| response.host.split(':').next().unwrap_or_default().to_ascii_lowercase();
+    let is_own = |response: &&Response| !response.host.is_empty() && route.hosts().any(|host| *host == name(response));
+    let (own, others): (Vec<_>, Vec<_>) = unrouted.into_iter().partition(is_own);
+    // A host may be another tenant's secret.
+    if let Some(hosts) = List::if_any(BTreeSet::from_iter(others.into_iter().map(name)))
+        && inquiry.may_observe("")
+    {
+        inquiry
+            .note(format!("The gateway has lately responded with 404 to requests that no rule matches, for: {hosts}."));
+    }
+    // Whoever writes a route can name any host, and must not learn of another tenant's requests by that.
+    let (first, conditions) = (own.first()?, route.read::<Custom>()?.conditions());
+    let is_accepted =
+        !route.status.load_balancer.ingress.is_empty() || conditions.iter().any(|it| it.r#type == "Accepted");
+    let is_bad =
+        |it: &Condition| it.status == "False" || it.r#type.contains("Conflict") || it.reason.contains("Conflict");
+    let has_hosts = is_accepted && route.port_errors().next().is_none() && !conditions.iter().any(is_bad);
+    let (url, times) = (format!("{}{}", first.host, first.path), Times::sum(own.iter().filter_map(|it| it.seen)));
+    let cause = NoRuleMatches(url, route.paths().map(|rule| &rule.path).collect(), times);
+    (has_hosts || inquiry.may_observe("")).then(|| cause.of(route))
+}
