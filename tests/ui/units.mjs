@@ -49,6 +49,7 @@ test("a workload gets the reason of its own fault, and not that of its server's"
   const running = pod({ state: { running: {} } });
   const [own, foreign] = [cause("Throttled", ref("Pod", "web-1")), cause("Crashed", ref("Pod", "cache"), web, ref("Pod", "web-1"))];
   assert.equal(shown(running, [foreign], 0), "busy Affected by cache");
+  assert.equal(shown(running, [{ ...foreign, reason: "NameNotResolved" }], 0), "bad NameNotResolved");
   assert.equal(shown(running, [foreign, own], 0), "bad Throttled");
   assert.equal(shown(pod({ state: { waiting: { reason: "CrashLoopBackOff" } } }), [foreign], 0), "bad CrashLoopBackOff");
   assert.equal(shown(running, [cause("Dropped", ref("NetworkPolicy", "closed"))], 0), "bad Dropped");

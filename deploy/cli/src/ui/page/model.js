@@ -200,6 +200,20 @@ export function workloadOf(items, ref) {
   return { kind, namespace, name };
 }
 
+/** A cause with one of these reasons names the first of the pods that have it, and that pod is not to blame for the others. */
+const SHARED_REASONS = new Set([
+  "ImagePullFailed",
+  "NameNotResolved",
+  "NoEndpoints",
+  "NoResponse",
+  "NoScheduler",
+  "NodeSilent",
+  "NotStopped",
+  "PodAddressGone",
+  "PortClosed",
+  "SchedulingGated",
+]);
+
 /**
  * Says by ID how each object that has one of the causes is shown. A reason such as Crashed describes the workload or node that has the
  * fault, so the others are only marked as affected by it.
@@ -212,7 +226,7 @@ function troublesOf(items, causes) {
     const runs = WATCHED.some((it) => it.kind === origin.kind);
     for (const ref of runs || having.length === 0 ? [...having, object, origin] : having) {
       const culprit = ref.name === origin.name ? `its ${origin.kind}` : origin.name;
-      if (runs && idOf(workloadOf(items, ref)) !== idOf(origin))
+      if (runs && !SHARED_REASONS.has(reason) && idOf(workloadOf(items, ref)) !== idOf(origin))
         indirect.set(idOf(ref), { health: "busy", status: `Affected by ${culprit}` });
       else own.set(idOf(ref), { health: "bad", status: reason });
     }
