@@ -37,6 +37,7 @@ pub async fn doctor(layout: &Layout, binaries: &Path) -> Result<()> {
         return show(&all);
     }
     all.extend(checks(layout, cluster.as_ref()));
+    all.extend(machine::find("runc").map(|binary| ("runc", runc(&binary))));
     let nodes = cluster.as_ref().map(Cluster::node_names).unwrap_or_default();
     all.push(("sized volumes", sized::check(layout, &nodes)));
     all.push(("address ranges", ranges(cluster.as_ref())));
@@ -165,6 +166,15 @@ fn containerd(printed: &str) -> Outcome {
         }
         Some(_) => pass(format!("version {version}")),
         None => Outcome { status: Status::NotApplicable, ..pass("its version is not known") },
+    }
+}
+
+fn runc(binary: &Path) -> Outcome {
+    match machine::printed(binary, "--version").lines().next() {
+        Some(version) => pass(version),
+        None => {
+            fail(format!("`{} --version` fails, so no container can start", binary.display()), "install runc again")
+        }
     }
 }
 
@@ -305,6 +315,12 @@ fn ranges(cluster: Option<&Cluster>) -> Outcome {
         Ok(ranges) => {
             pass(format!("the machine uses neither {} (pods) nor {} (Services)", ranges.pods, ranges.services))
         }
+        Err(error) if cluster.is_some() => Outcome {
+            remediation: Some(
+                "remove or narrow that route, such as a VPN's: `ip route show table all` lists it".into(),
+            ),
+            ..Outcome::of(Status::Warn, &error)
+        },
         Err(error) => Outcome::of(Status::Warn, &error),
     }
 }
@@ -340,6 +356,7 @@ mod tests {
         ] {
             assert_eq!(containerd(printed).status, status, "{printed}");
         }
+        assert_eq!(runc(Path::new("/dev/null")).status, Status::Fail);
         assert_eq!(clock(jiff::Timestamp::UNIX_EPOCH).status, Status::Fail);
     }
 }

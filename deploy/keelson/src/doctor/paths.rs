@@ -1,6 +1,6 @@
 //! Tries the network between this machine and the others. An API server leads the probes, as it does for `keelson why node/NAME`.
 
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -8,10 +8,12 @@ use keelson_cli::remote::{decode, keelson_path};
 use keelson_cli::{Error, Result, in_time};
 use keelson_supervisor::api;
 use keelson_supervisor::cluster::{Cluster, Layout, Server, servers};
+use nix::ifaddrs::{InterfaceAddress, getifaddrs};
+use nix::net::if_::InterfaceFlags;
 use serde::Deserialize;
 use tokio::net::TcpStream;
 
-use crate::check::{Outcome, not_applicable, pass, warn};
+use crate::check::{Outcome, pass, warn};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(3500);
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -29,6 +31,9 @@ struct Cause {
 }
 
 pub async fn check(layout: &Layout, cluster: &Cluster) -> Vec<Outcome> {
+    if let Some(dead) = cluster.address.and_then(dead_link) {
+        return vec![dead];
+    }
     let mut outcomes = Vec::new();
     let mut asked = cluster.is_server().then(|| SocketAddr::from((Ipv4Addr::LOCALHOST, cluster.ports().api)));
     let others = servers::known(layout);
@@ -53,12 +58,31 @@ pub async fn check(layout: &Layout, cluster: &Cluster) -> Vec<Outcome> {
             let of_paths = causes.into_iter().filter(|cause| cause.reason.starts_with("Path"));
             outcomes.extend(of_paths.map(|cause| warn(cause.message, cause.next)));
         }
-        Err(error) => outcomes.push(not_applicable(format!("the paths to other nodes were not tried: {error}"))),
+        Err(error) => outcomes.push(warn(
+            format!("the paths to other nodes were not tried: {error}"),
+            "see `sudo keelson status`, and `keelson why` on another server",
+        )),
     }
     if outcomes.is_empty() {
         outcomes.push(pass("no fault was found on the paths to the servers and between ready nodes"));
     }
     outcomes
+}
+
+/// Without a link every port would look closed.
+fn dead_link(address: IpAddr) -> Option<Outcome> {
+    let has_address = |link: &InterfaceAddress| match (link.address, address) {
+        (Some(own), IpAddr::V4(address)) => own.as_sockaddr_in().is_some_and(|it| it.ip() == address),
+        (Some(own), IpAddr::V6(address)) => own.as_sockaddr_in6().is_some_and(|it| it.ip() == address),
+        (None, _) => false,
+    };
+    let InterfaceAddress { interface_name: name, flags, .. } = getifaddrs().ok()?.find(has_address)?;
+    let (state, remedy) = match flags.contains(InterfaceFlags::IFF_UP) {
+        true => ("has no carrier", "check its cable, and its port on the switch or the hypervisor".to_owned()),
+        false => ("is down", format!("sudo ip link set {name} up")),
+    };
+    let reason = format!("the interface {name} with the node's address {address} {state}");
+    (!flags.contains(InterfaceFlags::IFF_RUNNING)).then(|| warn(reason, remedy))
 }
 
 /// No API server can try these for a node that is cut off from it.

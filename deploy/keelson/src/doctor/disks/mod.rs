@@ -139,7 +139,13 @@ impl Disk {
             Err(error) => {
                 let cause = keelson_files::describe(&self.probed, &error.kind().into());
                 let reason = format!("{} takes no writes: {cause}", of(&self.first));
-                return fail(reason, "make room on it, mount a writable disk there, or use --root");
+                return match error.kind() {
+                    std::io::ErrorKind::StorageFull => fail(reason, "make room on it, or enlarge it"),
+                    _ => fail(
+                        reason,
+                        "if dmesg shows errors of it, run fsck; otherwise mount it for writing, or use --root",
+                    ),
+                };
             }
         };
         let mut lacking = Vec::new();
@@ -150,6 +156,9 @@ impl Disk {
             }
         }
         let free = self.usage.blocks_available().saturating_mul(self.usage.fragment_size());
+        if free == 0 && self.usage.blocks() > 0 {
+            lacking.push(fail(format!("{} is full", of(&self.first)), "make room on it, or enlarge it"));
+        }
         let worst = lacking.into_iter().min_by_key(|outcome| outcome.status != Status::Fail);
         worst.unwrap_or_else(|| pass(format!("{} MiB are free on {}", free >> 20, of(&self.first))))
     }
@@ -171,6 +180,7 @@ mod tests {
             ("var/lib/keelson/store".to_owned(), overlay, Status::Pass, ""),
             ("var/lib/keelson".to_owned(), "mount -t tmpfs -o noexec none $d", Status::Fail, "runs no programs"),
             ("run".to_owned(), "mount -t tmpfs -o noexec,nodev,size=1m none $d", Status::Pass, ""),
+            ("run".to_owned(), "mount -t tmpfs -o size=4k none $d; echo >$d/file", Status::Fail, "is full"),
             ("var/log/keelson".to_owned(), "mount -t tmpfs -o ro none $d", Status::Fail, "takes no writes"),
             ("var/lib/keelson/store/m".to_owned(), "mount -t tmpfs -o size=9m none $d", Status::Warn, "nearly full"),
             (format!("{NODE}/agent/volumes"), "mount -t tmpfs -o nr_inodes=99 none $d", Status::Warn, "inodes"),
