@@ -1,49 +1,69 @@
-//! Finds the faults of the network between machines in the results of probes, and words them. `view::paths` does the I/O.
+//! Finds the faults of the network between machines in the results of probes. `view::paths` does the I/O.
 //!
 //! A host may ignore ICMP, so silence alone is never a fault. All paths with the same symptom are one fault.
 
-#[cfg(test)]
-mod tests;
-mod wording;
-
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 
 use keelson_wire::paths::{Layer, Path};
+
+use crate::objects::listed;
 
 const SLOW_MILLISECONDS: u32 = 300;
 const LOSS_PERCENT: u32 = 10;
 const MIN_LOST: u32 = 4;
 
-#[derive(Clone, Debug, PartialEq)]
-pub enum Fault {
-    PortClosed { ends: Ends, ports: BTreeSet<u32>, is_refused: bool },
-    TunnelBlocked(Ends),
-    RouteBlocked(Ends),
-    NotForwarded(Ends),
-    NodeMtu { ends: Ends, mtu: u32, largest: u32 },
-    PodMtu { ends: Ends, mtu: u32, largest: u32 },
-    Loss { ends: Ends, percent: u32 },
-    Delay { ends: Ends, milliseconds: u32 },
+/// It is displayed as the nodes at the ends of its paths.
+#[derive(Clone)]
+pub struct Fault {
+    pub symptom: Symptom,
+    /// The node that most of the paths have in common. Of two, it is the receiver. A store member without a node has its own name.
+    pub node: String,
+    pub paths: Vec<Path>,
 }
 
-#[derive(Clone, Debug, PartialEq)]
-pub struct Ends {
-    /// The node that most of the paths have in common. Of two, it is the receiver.
-    node: String,
-    paths: Vec<Path>,
-}
-
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-enum Symptom {
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Symptom {
     /// These are all closed ports of the receiver, so that a machine which is cut off is one fault.
     Closed(BTreeSet<u32>),
-    Blocked {
-        is_tunnel: bool,
-    },
+    RouteBlocked,
+    TunnelBlocked,
     NotForwarded,
-    TooLarge(Layer),
+    NodeMtu,
+    PodMtu,
     Loss,
     Delay,
+}
+
+impl Fault {
+    pub fn receivers(&self) -> BTreeSet<&String> {
+        self.paths.iter().map(|path| &path.to).collect()
+    }
+
+    pub fn touches(&self, node: &str) -> bool {
+        self.paths.iter().any(|path| path.from == node || path.to == node)
+    }
+
+    pub fn is_pod_network(&self) -> bool {
+        !matches!(self.symptom, Symptom::Closed(_))
+    }
+
+    pub fn loss_percent(&self) -> u32 {
+        self.paths.iter().map(loss_percent).sum::<u32>() / self.paths.len() as u32
+    }
+}
+
+impl fmt::Display for Fault {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (from, to) = (BTreeSet::from_iter(self.paths.iter().map(|path| &path.from)), self.receivers());
+        if from.is_disjoint(&to) {
+            write!(formatter, "from {} to {}", listed(from), listed(to))
+        } else if self.paths.iter().all(|path| path.from == self.node || path.to == self.node) {
+            write!(formatter, "between {} and {}", self.node, listed(from.union(&to).filter(|it| ***it != self.node)))
+        } else {
+            write!(formatter, "among {}", listed(from.union(&to)))
+        }
+    }
 }
 
 pub fn find(paths: &[Path]) -> Vec<Fault> {
@@ -59,8 +79,8 @@ pub fn find(paths: &[Path]) -> Vec<Fault> {
         }
     }
     // The pods' MTU follows the node's, and a lossy path also loses the packets that open a connection.
-    if found.contains_key(&Symptom::TooLarge(Layer::Node)) {
-        found.remove(&Symptom::TooLarge(Layer::Pod));
+    if found.contains_key(&Symptom::NodeMtu) {
+        found.remove(&Symptom::PodMtu);
     }
     let lossy = found.get(&Symptom::Loss).cloned().unwrap_or_default();
     let mut closed = Vec::from_iter(paths.iter().filter(|path| path.layer() == Layer::Port && path.received == 0));
@@ -86,7 +106,8 @@ fn outage<'a>(out: &[&'a Path], back: &[&Path]) -> Option<(Symptom, &'a Path)> {
     let (route, route_back) = (best(out, Layer::Route)?, best(back, Layer::Route)?);
     let is_silent = out.iter().chain(back).all(|path| path.layer() == Layer::Node || path.received == 0);
     if is_silent && (route.saw_no_probe || route_back.saw_no_probe) {
-        return route_back.saw_no_probe.then_some((Symptom::Blocked { is_tunnel: route.is_tunnel }, route));
+        let symptom = if route.is_tunnel { Symptom::TunnelBlocked } else { Symptom::RouteBlocked };
+        return route_back.saw_no_probe.then_some((symptom, route));
     }
     // A node offers only pods that have replied to it, so a sender with such a pod does not drop the replies itself.
     let accepts_replies = route.received > 0 || best(back, Layer::Pod).is_some();
@@ -104,10 +125,8 @@ fn degradation<'a>(out: &[&'a Path]) -> Option<(Symptom, &'a Path)> {
     if loss_percent(path) >= LOSS_PERCENT && path.sent.saturating_sub(path.received) >= MIN_LOST {
         return Some((Symptom::Loss, path));
     }
-    let too_large = |(layer, path): (Layer, Option<&'a Path>)| {
-        Some((Symptom::TooLarge(layer), path.filter(|it| it.largest < it.mtu && loss_percent(it) < LOSS_PERCENT)?))
-    };
-    [(Layer::Node, node), (Layer::Pod, pods)].into_iter().find_map(too_large)
+    let is_narrow = |path: &&Path| path.largest < path.mtu && loss_percent(path) < LOSS_PERCENT;
+    Some(Symptom::NodeMtu).zip(node.filter(is_narrow)).or(Some(Symptom::PodMtu).zip(pods.filter(is_narrow)))
 }
 
 fn fault(symptom: Symptom, paths: Vec<Path>) -> Option<Fault> {
@@ -117,18 +136,5 @@ fn fault(symptom: Symptom, paths: Vec<Path>) -> Option<Fault> {
         *count = (count.0 + 1, count.1 + received);
     }
     let node = counts.into_iter().max_by_key(|(_, count)| *count)?.0.clone();
-    let (largest, mtu) = paths.iter().map(|path| (path.largest, path.mtu)).min()?;
-    let percent = paths.iter().map(loss_percent).sum::<u32>() / paths.len() as u32;
-    let milliseconds = paths.iter().map(|path| path.milliseconds).max()?;
-    let (is_refused, ends) = (paths.iter().all(|path| path.is_refused), Ends { node, paths });
-    Some(match symptom {
-        Symptom::Closed(ports) => Fault::PortClosed { ends, ports, is_refused },
-        Symptom::Blocked { is_tunnel: true } => Fault::TunnelBlocked(ends),
-        Symptom::Blocked { is_tunnel: false } => Fault::RouteBlocked(ends),
-        Symptom::NotForwarded => Fault::NotForwarded(ends),
-        Symptom::TooLarge(Layer::Node) => Fault::NodeMtu { ends, mtu, largest },
-        Symptom::TooLarge(_) => Fault::PodMtu { ends, mtu, largest },
-        Symptom::Loss => Fault::Loss { ends, percent },
-        Symptom::Delay => Fault::Delay { ends, milliseconds },
-    })
+    Some(Fault { symptom, node, paths })
 }

@@ -15,8 +15,9 @@ pub enum Alarm {
 pub struct Health {
     /// With the name of the member that has raised each.
     pub alarms: Vec<(Alarm, Option<String>)>,
-    pub absent: Vec<String>,
-    pub learners: Vec<String>,
+    /// Each member has its name and its address.
+    pub absent: Vec<(String, String)>,
+    pub learners: Vec<(String, String)>,
 }
 
 impl Store {
@@ -38,7 +39,7 @@ impl Store {
         let in_role = |role| {
             let found =
                 members.iter().filter(|member| members.len() > 1 && member.role == role && !member.name.is_empty());
-            found.map(|member| member.name.clone()).collect()
+            found.map(|member| (member.name.clone(), member.host.clone())).collect()
         };
         Ok(Health { alarms: alarms.collect(), absent: in_role("unreachable"), learners: in_role("learner") })
     }

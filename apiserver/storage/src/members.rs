@@ -19,6 +19,9 @@ pub struct MemberStatus {
     #[serde(skip)]
     pub(crate) id: u64,
     pub(crate) name: String,
+    /// The address in its peer URL.
+    #[serde(skip)]
+    pub(crate) host: String,
     /// leader, follower, learner or unreachable.
     pub(crate) role: &'static str,
     bytes: i64,
@@ -73,6 +76,9 @@ impl Store {
             Some(_) => "follower",
         };
         let status = status.unwrap_or_default();
-        MemberStatus { id: member.id, name: member.name, role, bytes: status.db_size, alarms: status.errors }
+        let url =
+            member.peer_ur_ls.first().and_then(|url| url.parse::<tonic::transport::Uri>().ok()).unwrap_or_default();
+        let host = url.host().unwrap_or_default().trim_matches(['[', ']']).to_owned();
+        MemberStatus { id: member.id, name: member.name, host, role, bytes: status.db_size, alarms: status.errors }
     }
 }

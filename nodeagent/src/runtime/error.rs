@@ -43,7 +43,7 @@ pub enum Error {
     /// The OCI runtime refused: the text says what (`exec: "nope": executable file not found in $PATH`).
     #[error("{0}")]
     Oci(String),
-    #[error("containerd: {action}: {status}")]
+    #[error("containerd: {action}: {} ({:?})", status.message(), status.code())]
     Containerd { action: &'static str, status: Box<tonic::Status> },
     #[error("cannot reach containerd at {endpoint}: {reason}")]
     Unreachable { endpoint: String, reason: String },

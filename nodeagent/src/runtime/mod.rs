@@ -294,6 +294,12 @@ impl Runtime {
     pub(crate) fn counts_of_cgroup(&self, cgroup: &str) -> Counts {
         Counts::read(&self.inner.cgroups, cgroup)
     }
+
+    /// Returns the directory in which the pids controller has a container ([`Container::id`]) or any cgroup.
+    pub(crate) fn pids_directory(&self, cgroup: &str) -> Option<PathBuf> {
+        let of_container = self.inner.table.row(cgroup).map(|row| row.record.cgroup);
+        self.inner.cgroups.directory(of_container.as_deref().unwrap_or(cgroup), "pids")
+    }
 }
 
 /// Runs it to its end, whether or not the caller stays to hear of it: what is made in several steps is made whole.

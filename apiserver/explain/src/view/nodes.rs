@@ -46,7 +46,7 @@ pub struct OfNodes {
     pub responses: Vec<Response>,
     /// The shortest time for which one of the nodes has counted flows.
     pub counted_seconds: Option<u32>,
-    /// By node and UID: a node is believed only about its own pods.
+    /// By node and UID: a node is believed only about its own pods. The empty UID stands for the machine.
     pods: HashMap<(String, String), OfPod>,
 }
 
@@ -54,6 +54,10 @@ impl OfNodes {
     pub fn of_pod(&self, view: &Visible, pod: &Pod) -> Option<&OfPod> {
         let found = self.pods.get(&(pod.spec.node_name.clone(), pod.uid.clone()));
         found.filter(|_| view.may_observe(&pod.namespace))
+    }
+
+    pub fn of_machine(&self, node: &str) -> &[Strain] {
+        self.pods.get(&(node.to_owned(), String::new())).map_or(&[], |machine| &machine.strains)
     }
 
     /// Of the pods of which something was seen.

@@ -54,7 +54,7 @@ pub fn faults(view: &View, nodes: &[&str]) -> Vec<Fault> {
     // A pod may have ended or a route may have been changing, so the fault has to show twice.
     survey()
         .into_iter()
-        .filter(|fault| first.iter().any(|it| it.reason() == fault.reason() || it.node() == fault.node()))
+        .filter(|fault| first.iter().any(|it| it.symptom == fault.symptom || it.node == fault.node))
         .collect()
 }
 

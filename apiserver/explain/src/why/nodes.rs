@@ -1,7 +1,10 @@
 //! Nodes, the paths between them, their drains, and the store and backups of the servers.
 
+use std::collections::BTreeSet;
+
 use apiserver_core::backups::{self, Backups};
 use keelson_objects::storage::damage::{IMAGES_DAMAGED, PODS_STALLED, VOLUMES_LOST};
+use keelson_wire::observation::{Strain, strain::Kind};
 
 use super::prelude::*;
 use crate::budgets::{Blocked, Budgets};
@@ -28,13 +31,41 @@ pub fn conditions(node: &Node) -> impl Iterator<Item = Problem> {
     })
 }
 
+pub fn strain(node: Ref, strain: &Strain) -> Option<Problem> {
+    let (disk, amount, total) = (strain.disk.clone(), strain.amount, strain.total);
+    let cause = match strain.kind() {
+        Kind::VolumeBytes => DiskFull(disk, amount, total),
+        Kind::VolumeInodes => DiskWithoutInodes(disk, amount, total),
+        Kind::VolumeFailed => DiskFailed(disk),
+        Kind::Pids => NodeOutOfPids(strain.name.clone(), amount, total),
+        Kind::Conntrack => ConntrackFull(amount, total),
+        _ => return None,
+    };
+    Some(cause.at(node).keyed(&strain.disk))
+}
+
+/// Returns the limits that the agent finds its machine at. Disk pressure already tells of a full disk.
+fn strains(inquiry: &Inquiry, node: &Node) -> Vec<Problem> {
+    let is_told = |it: &Strain| !it.disk.is_empty() && node.status.conditions.if_true("DiskPressure").is_some();
+    let all = inquiry.sources.nodes().of_machine(&node.name).iter();
+    all.filter(|it| !is_told(it)).filter_map(|it| strain(node.to_ref(), it)).collect()
+}
+
+/// Returns the limits of a pod's machine that can be behind its problem. A running container does not need the node's disks.
+pub fn behind(inquiry: &Inquiry, pod: &Pod, Problem { cause, .. }: &Problem) -> Vec<Problem> {
+    let needs_disks = cause.is(Tag::FailedStart) || matches!(cause, Cause::Pod(MountFailed(_) | ImagePullFailed(..)));
+    let node = (needs_disks || cause.is(Tag::Symptom)).then(|| inquiry.find("", &pod.spec.node_name)).flatten();
+    let all = node.iter().flat_map(|node| strains(inquiry, node));
+    all.filter(|it| needs_disks || matches!(it.cause, Cause::Node(NodeOutOfPids(..) | ConntrackFull(..)))).collect()
+}
+
 pub fn node(inquiry: &Inquiry, node: &Node) -> Finding {
     if let Some(replaced) = node.status.conditions.if_true("ProcessReplaced") {
         inquiry.note(format!("On the machine of {}, {}.", node.to_ref(), replaced.message));
     }
     let cause = match node.status.conditions.get("Ready").map(|it| (it, Age(inquiry.age(it.since)))) {
-        _ if node.is_ready() && node.spec.unschedulable => return drain(inquiry, node),
-        _ if node.is_ready() => return Finding::new("is Ready", conditions(node)),
+        _ if node.is_ready() && node.spec.unschedulable => return drain(inquiry, node).and(strains(inquiry, node)),
+        _ if node.is_ready() => return Finding::new("is Ready", conditions(node)).and(strains(inquiry, node)),
         Some((ready, age)) if ready.status == "False" => NodeNotReady(age, ready.message.clone()),
         Some((_, age)) => AgentStopped(age),
         None => NoAgent,
@@ -96,7 +127,7 @@ pub fn add_paths(inquiry: &Inquiry, asked: Option<&Meta>, problems: &mut Vec<Pro
             );
             is_silence && fault.is_pod_network() && it.involved.iter().all(|node| fault.touches(&node.name))
         };
-        let mut found = Cause::Path(fault.clone()).at(Ref::new("Node", "", fault.node())).keyed(fault.message());
+        let mut found = PathCause::from(fault.clone()).at(Ref::new("Node", "", &fault.node)).keyed(&fault);
         // A fault that nothing was seen to suffer from does not go before a workload's own problems.
         let index = if is_about_nodes { 0 } else { problems.iter().position(is_effect).unwrap_or(problems.len()) };
         for effect in problems.extract_if(.., |it| is_effect(it)) {
@@ -107,7 +138,8 @@ pub fn add_paths(inquiry: &Inquiry, asked: Option<&Meta>, problems: &mut Vec<Pro
             }
             found.affected.extend(effect.affected);
         }
-        found.details.splice(..0, fault.details().into_iter().map(Detail::Quote));
+        let tried = fault.paths.iter().map(|path| format!("{} to {} at {}", path.from, path.to, path.address));
+        found.details.insert(0, Detail::Tried(BTreeSet::from_iter(tried).into_iter().collect()));
         problems.insert(index, found);
     }
 }
@@ -178,6 +210,13 @@ pub fn store(inquiry: &Inquiry, with_members: bool) -> Vec<Problem> {
         Alarm::NoSpace => of_member(StoreFull, member.unwrap_or_default()),
         Alarm::Corrupt => of_member(StoreMembersDiffer, member.unwrap_or_default()),
     });
-    let absent = health.absent.into_iter().map(|name| of_member(StoreMemberDown, name));
-    alarms.chain(absent).chain(health.learners.into_iter().map(|name| of_member(StoreMemberCatchingUp, name))).collect()
+    let absent = health.absent.into_iter().map(|(name, address)| {
+        let down = of_member(StoreMemberDown, name);
+        let node = inquiry.mentioning::<Node>("", &format!(r#""address":"{address}""#)).find(|node| !node.is_ready());
+        node.and_then(|node| outage(inquiry, &node))
+            .map(|it| it.detail(Detail::Symptom(down.message())))
+            .unwrap_or(down)
+    });
+    let learners = health.learners.into_iter().map(|(name, _)| of_member(StoreMemberCatchingUp, name));
+    alarms.chain(absent).chain(learners).collect()
 }

@@ -24,8 +24,7 @@ const USED_BY_OTHERS: &str = "ConfigMap Secret Service Node PersistentVolume Per
 
 type IsSuspect = fn(&Entry) -> bool;
 
-const CLUSTER_SCOPED: [(Resource, IsSuspect); 5] = [
-    (NODES, triage::node),
+const CLUSTER_SCOPED: [(Resource, IsSuspect); 4] = [
     (("apiregistration.k8s.io", "apiservices"), triage::false_condition),
     (VOLUMES, |entry| mentions(entry, r#""phase":"Failed""#)),
     (WEBHOOKS[0], |_| true),
@@ -63,7 +62,8 @@ fn affecting(inquiry: &Inquiry, object: &Meta) -> Vec<Problem> {
 }
 
 pub fn within(inquiry: &Inquiry, namespace: &str) -> Finding {
-    let mut suspects = Vec::new();
+    let mut suspects = if namespace.is_empty() { inquiry.entries(NODES, "") } else { Vec::new() };
+    suspects.retain(|node| triage::node(node) || !inquiry.sources.nodes().of_machine(node.name()).is_empty());
     for (resource, is_suspect) in CLUSTER_SCOPED.iter().filter(|_| namespace.is_empty()).chain(&NAMESPACED) {
         suspects.extend(inquiry.entries(*resource, namespace).into_iter().filter(|entry| is_suspect(entry)));
     }

@@ -83,6 +83,13 @@ pub enum StartError {
     Other,
 }
 
+/// containerd says these when runc or the shim itself has failed, and not the set-up of one container.
+pub fn is_of_runtime(message: &str) -> bool {
+    ["unable to retrieve OCI runtime error", "runc did not terminate", "failed to start shim"]
+        .iter()
+        .any(|it| message.contains(it))
+}
+
 pub fn start_error(message: &str, container: &Container) -> StartError {
     match message.contains("exec") {
         _ if message.contains("runAsNonRoot") => StartError::RunsAsRoot,

@@ -1,5 +1,6 @@
 //! Runs the cases in this folder, whose README has the format. It is a module of `why`, since the causes are private.
 
+mod paths;
 mod world;
 
 use std::collections::BTreeSet;
@@ -34,7 +35,7 @@ fn check(variant: &str, case: &str) -> Result<(), String> {
     let questions = Some(broken.setting("ask")).filter(|it| !it.is_empty()).unwrap_or(vec!["pod/p"]);
     for question in &questions {
         let (found, healthy) = (broken.ask(question), twin.ask(question));
-        ensure(found.causes.first().is_some_and(|it| it.cause.variant() == variant), question, &found)?;
+        ensure(found.causes.first().is_some_and(|it| it.cause.names()[0] == variant), question, &found)?;
         ensure(healthy.healthy, "the twin", &healthy)?;
     }
     let (report, overview) = (broken.ask(questions[0]), broken.ask("all"));

@@ -1,6 +1,9 @@
 //! Each fault has a healthy twin: probes that look much the same, and are no fault.
 
-use super::*;
+use keelson_wire::paths::{Layer, Path};
+
+use crate::paths::{Fault, find};
+use crate::why::prelude::{Locate, PathCause, Ref};
 
 /// Returns the reason and message of each fault among three nodes, after `change` has edited the results of healthy probes.
 fn found(change: impl Fn(&mut Path)) -> Vec<String> {
@@ -13,7 +16,11 @@ fn found(change: impl Fn(&mut Path)) -> Vec<String> {
             paths.push(path);
         }
     }
-    find(&paths).iter().map(|fault| format!("{} {}: {}", fault.reason(), fault.node(), fault.message())).collect()
+    let describe = |fault: Fault| {
+        let problem = PathCause::from(fault.clone()).at(Ref::new("Node", "", &fault.node));
+        format!("{} {}: {}", problem.cause.reason(), fault.node, problem.message())
+    };
+    find(&paths).into_iter().map(describe).collect()
 }
 
 /// Changes only the paths from and to the node b, on these layers.
@@ -32,6 +39,11 @@ fn silence_towards_b(path: &mut Path) {
 const PODS: &[Layer] = &[Layer::Route, Layer::Pod];
 const ECHOES: &[Layer] = &[Layer::Node, Layer::Route, Layer::Pod];
 const HEALTHY: [&str; 0] = [];
+
+#[test]
+fn a_new_cause_gets_a_test_in_this_file() {
+    assert_eq!(PathCause::VARIANTS.len(), 8);
+}
 
 #[test]
 fn a_port_that_is_closed_to_all_peers_is_one_fault() {

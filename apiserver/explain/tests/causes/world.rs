@@ -179,7 +179,7 @@ impl Components for World {
             self.all("lookup").map(|it| message!(wire::Lookup, it, [client, name, is_server_failure], seen = seen(it))),
         );
         all.strains.extend(self.all("strain").map(|it| message! {
-            wire::Strain, it, [pod_uid, name, amount, total], kind = wire::strain::Kind::from_str_name(it.text("kind"))
+            wire::Strain, it, [pod_uid, name, amount, total, disk], kind = wire::strain::Kind::from_str_name(it.text("kind"))
         }));
         all.responses.extend(self.all("response").map(|it| {
             message! {

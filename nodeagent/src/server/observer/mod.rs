@@ -1,6 +1,8 @@
 //! What this node has lately seen go wrong, for `keelson why`. Nothing here runs until an API server asks.
 
 mod containers;
+mod disks;
+mod limits;
 mod lookups;
 mod strains;
 mod volumes;

@@ -8,6 +8,7 @@ mod promises;
 mod reality;
 mod rights;
 mod situations;
+mod strained;
 
 use serde_json::Value;
 
@@ -15,10 +16,11 @@ use super::{World, life_cycle};
 use crate::harness::{Network, Output, Result, Scenario, Shape, program, run};
 use situations::{IN_STATUS, OBSERVED};
 
-pub const SCENARIOS: [Scenario<World>; 6] = [
+pub const SCENARIOS: [Scenario<World>; 7] = [
     Scenario::apart("explain", quick),
     Scenario::apart("why-observes", observations),
     Scenario::apart("why-all-observations", all_observations).slow(),
+    Scenario::apart("why-sees-the-machine", strained::run).slow(),
     Scenario::apart("plan-as-kubectl", || on_a_cluster(as_kubectl::run)),
     Scenario::apart("explain-more-plans", more_plans).slow(),
     Scenario::apart("explain-on-several-machines", machines::run),

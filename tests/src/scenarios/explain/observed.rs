@@ -78,6 +78,9 @@ fn flows_become_policies(world: &World, kubectl: &Kubectl) -> Result<()> {
         }
     })?;
     assert_eq!(tried["reason"], "IngressDenied");
+    assert_eq!(flows(true)?, [Value::Null; 0], "a connection that was only tried is no flow of the pod");
+    let address = kubectl.run("get service web --output=jsonpath={.spec.clusterIP}")?;
+    assert!(kubectl.run(&format!("exec stranger -- timeout 4 wget -qO- {address}:8000")).is_err());
     assert_eq!(flows(true)?, [json!(["stranger", "web", 80, ["observed-pod-web"]])]);
     fetch()?;
     let allowed = keelson(world, "why -n observed --from client --to web:8000 --try", None)?.stdout;

@@ -56,6 +56,7 @@ details! {
     });
     Unresolved(pod: Ref, name: String, times: Times): "so {pod} cannot resolve {name} {times}";
     Attempt(pod: Ref, to: SocketAddr, error: String): "a connection from {pod} to {to} was tried, and failed: {error}";
+    Tried(paths: List): "tried just now: {paths}";
     AddressInSpec: "that address is written in the client's arguments, environment or hostAliases";
     LackingLabel(policy: Ref, label: String, object: Ref): "a rule of {policy} asks for the label {label}, which {object} does not have";
     GatewayAsPeer: ("to policies, the gateway is a pod in namespace kube-system with k8s-app={}", crate::policies::GATEWAY);

@@ -53,6 +53,7 @@ mod manifests;
 mod network;
 mod nodes;
 mod objects;
+mod paths;
 mod pods;
 mod routes;
 mod storage;
@@ -60,13 +61,12 @@ pub mod words;
 mod workloads;
 
 use crate::objects::Ref;
-use crate::paths::Fault;
 pub use pods::{FailedProbe, LogHint, PodCause};
 pub use routes::{RouteCause, Sent};
 pub use {
     admission::AdmissionCause, details::Detail, manifests::ManifestCause, network::NetworkCause, nodes::NodeCause,
 };
-pub use {objects::ObjectCause, storage::StorageCause, workloads::WorkloadCause};
+pub use {objects::ObjectCause, paths::PathCause, storage::StorageCause, workloads::WorkloadCause};
 
 pub enum Cause {
     Admission(AdmissionCause),
@@ -74,7 +74,7 @@ pub enum Cause {
     Network(NetworkCause),
     Node(NodeCause),
     Object(ObjectCause),
-    Path(Fault),
+    Path(PathCause),
     Pod(PodCause),
     Route(RouteCause),
     Storage(StorageCause),
@@ -98,45 +98,33 @@ pub enum Tag {
     NoUndo,
 }
 
-trait Row {
+pub trait Row {
     /// Returns the variant's name, and then the reason if that is another.
     fn names(&self) -> &'static [&'static str];
     fn is(&self, tag: Tag) -> bool;
+    /// Returns the message and the advice.
     fn words(&self, this: &Ref) -> (String, String);
+
+    fn reason(&self) -> &'static str {
+        self.names().last().expect("a row has a name")
+    }
 }
 
-impl Cause {
-    /// The faults of paths are worded beside the code that finds them.
-    fn row(&self) -> Result<&dyn Row, &Fault> {
-        Ok(match self {
+impl std::ops::Deref for Cause {
+    type Target = dyn Row;
+
+    fn deref(&self) -> &Self::Target {
+        match self {
             Cause::Admission(row) => row,
             Cause::Manifest(row) => row,
             Cause::Network(row) => row,
             Cause::Node(row) => row,
             Cause::Object(row) => row,
-            Cause::Path(fault) => return Err(fault),
+            Cause::Path(row) => row,
             Cause::Pod(row) => row,
             Cause::Route(row) => row,
             Cause::Storage(row) => row,
             Cause::Workload(row) => row,
-        })
-    }
-
-    #[cfg(test)]
-    pub fn variant(&self) -> &'static str {
-        self.row().map_or_else(Fault::reason, |row| row.names()[0])
-    }
-
-    pub fn reason(&self) -> &'static str {
-        self.row().map_or_else(Fault::reason, |row| row.names().last().expect("a row has a name"))
-    }
-
-    pub fn is(&self, tag: Tag) -> bool {
-        self.row().map_or(tag == Tag::NoUndo, |row| row.is(tag))
-    }
-
-    /// Returns the message and the advice.
-    pub fn words(&self, this: &Ref) -> (String, String) {
-        self.row().map_or_else(|fault| (fault.message(), fault.next()), |row| row.words(this))
+        }
     }
 }

@@ -3,10 +3,12 @@
 use keelson_objects::storage::damage::{CONDITIONS, IMAGES_DAMAGED, RECOVER_POD, RECOVER_VOLUME};
 use keelson_process::terminal::quoted;
 
-use super::words::{Age, List, TELL_ADMINISTRATOR, after};
+use super::storage::REPAIR_DISK;
+use super::words::{Age, List, TELL_ADMINISTRATOR, after, size};
 use crate::objects::Ref;
 
-const CHECK_MACHINE: &str = "on that machine: keelson status; if it is gone for good: keelson node remove";
+const CHECK_MACHINE: &str =
+    "on that machine: keelson status, and keelson doctor; if it is gone for good: keelson node remove";
 const CHECK_SERVERS: &str = "run `sudo keelson status` on each server";
 
 causes! {
@@ -36,6 +38,22 @@ causes! {
         ("{}", CONDITIONS.iter().find(|(name, _)| *name == IMAGES_DAMAGED).map_or("", |(_, next)| next));
     VolumesLost(recorded: String): "{this} has VolumesLost: {recorded}", "{RECOVER_VOLUME}";
     PodsStalled(recorded: String): "{this} has PodsStalled: {recorded}", "{RECOVER_POD}";
+
+    DiskFull(disk: String, used: u64, total: u64) as VolumeFull [BreaksStart]:
+        ("the disk of {disk} on {this} is full: {} of {} are used", size(used), size(total)),
+        "on that machine, find what fills it, which may be any volume or program (df, du -x), or enlarge it";
+    DiskWithoutInodes(disk: String, used: u64, total: u64) as VolumeFull [BreaksStart]:
+        "the disk of {disk} on {this} has no inodes left: {used} of {total} are used",
+        "on that machine, find what has so many files, which may be any volume or program (df -i, du --inodes -x)";
+    DiskFailed(disk: String) as VolumeFailed [BreaksStart]: "the disk of {disk} on {this} has turned read-only, or has failed",
+        "{REPAIR_DISK}";
+    NodeOutOfPids(cgroup: String, used: u64, total: u64) as OutOfPids [BreaksStart]:
+        "{this} can start no more processes: its cgroup {cgroup} has {used} threads, and a pids.max of {total}",
+        "find what leaks processes, or raise that limit (with systemd: TasksMax)";
+    ConntrackFull(used: u64, total: u64): "{this} drops new connections: its conntrack table has {used} of {total} entries",
+        "on that machine, raise the sysctl net.netfilter.nf_conntrack_max, or find what opens so many";
+    RuntimeFails(recorded: String) as StartFailed [FailedStart]: "runc or the shim on {this} starts no container: {recorded}",
+        "on that machine: keelson doctor, and keelson logs containerd";
 
     Cordoned [Advisory]: "{this} is cordoned, so it gets no new pods",
         ("when the work on it is done: kubectl uncordon {}", quoted(&this.name));

@@ -37,8 +37,8 @@ causes! {
         "correct the volume, or provide what it names on the node";
     AttachFailed(recorded: String) [NoUndo]: "a volume cannot be attached for {this}: {recorded}",
         "end the pod that holds the volume on another node, or check its CSI driver";
-    SandboxFailed(recorded: String) [FailedStart]: "the node cannot create the sandbox of {this}: {recorded}",
-        "check the pod's runtimeClassName and sysctls, and on the node: keelson logs nodeagent";
+    SandboxFailed(node: Ref, recorded: String) [FailedStart]: "{node} cannot create the sandbox of {this}: {recorded}",
+        "on that machine: keelson doctor, and keelson logs nodeagent; if other pods start there, check its runtimeClassName and sysctls";
     OutdatedPod(set: Ref) [NoUndo]: "{this} is of an earlier template of {set}, which does not replace a pod that is not ready",
         "kubectl delete {this:#}, which keeps its PersistentVolumeClaims; \
          the annotation keelson.dev/replace-stuck-pods=true does that by itself";
@@ -111,6 +111,8 @@ causes! {
         "raise or remove resources.limits.cpu";
     MemoryNearLimit(container: String, used: u64, percent: u64, limit: String):
         ("container {container} of {this} uses {}, {percent} % of its memory limit of {limit}", size(used)), "{RAISE_MEMORY}";
+    OutOfPids(used: u64, total: u64) [BreaksStart]: "{this} can start no more processes: it has {used} threads, and a limit of {total}",
+        "find what leaks processes, or raise the agent's --pod-max-pids";
     ProcessOOMKilled(container: String, limit: String, count: u64):
         ("processes in container {container} of {this} are killed {}{limit} (observed {count} since its start)",
             if limit.is_empty() { "as its node ran out of memory" } else { "at its memory limit of " }), "{RAISE_MEMORY}";

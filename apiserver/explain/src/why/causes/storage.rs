@@ -7,6 +7,8 @@ use super::words::{Age, List, size};
 use crate::objects::Ref;
 
 const AGREE: &str = "make the claim and that PersistentVolume agree";
+pub const REPAIR_DISK: &str =
+    "on its machine, see the disk's errors in dmesg; then stop its pods, run fsck and mount it again";
 
 causes! {
     enum StorageCause in Storage about this [NoUndo];
@@ -49,7 +51,11 @@ causes! {
         ("{claim} of {this} is full: {} of {} are used", size(used), size(total)),
         "delete what it does not need, or enlarge the claim or the disk that it lies on";
     NoInodes(volume: String, used: u64, total: u64) as VolumeFull:
-        "the volume {volume} of {this} has no inodes left: {used} of {total} are used", "delete files in it";
+        "the volume {volume} of {this} has no inodes left: {used} of {total} are used", "delete files that it does not need, or enlarge it";
+    VolumeFailed(volume: String, node: Ref): "the volume {volume} of {this} on {node} has turned read-only, or has failed", "{REPAIR_DISK}";
+    BlockedOnDisk(container: String, node: Ref):
+        "container {container} of {this} is blocked in the kernel of {node}: most likely a disk or a file server hangs, or is frozen",
+        "on that machine, see what it waits for: ps -eLo state,wchan:30,comm | grep ^D, dmesg, and iostat -x";
 
     InvalidStandby(why: String): "{this} never fails over by itself: {why}", "correct the annotation";
     StandbyBehind(summary: keelson_standby::Summary, is_ahead: bool): "{this} has no current standby: {summary}",

@@ -100,6 +100,9 @@ impl Instance<'_> {
     }
 
     fn cannot_start(&self, State { message, .. }: &State) -> Option<Problem> {
+        if recorded::is_of_runtime(message) {
+            return Some(RuntimeFails(message.clone()).at(self.pod.node()));
+        }
         Some(self.own(StartFailed(self.name(), message.clone(), recorded::start_error(message, self.spec))))
     }
 

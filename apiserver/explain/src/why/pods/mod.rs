@@ -61,6 +61,7 @@ fn with_observed(inquiry: &Inquiry, pod: &Pod, mut problems: Vec<Problem>) -> Ve
     let mistakes = mistakes.into_iter().filter(|_| inquiry.is_direct() || !pod.is_ready());
     let checks = needs.chain([running::strains, configuration::stale]).chain(mistakes);
     let mut observed = Vec::from_iter(checks.flat_map(|check| check(inquiry, pod)));
+    observed.extend(problems.first().into_iter().flat_map(|first| nodes::behind(inquiry, pod, first)));
     observed.sort_by_key(|problem| (problem.is_advisory, problem.cause.is(Tag::OftenMeant)));
     let explains = |(Problem { cause, .. }, symptom): (&Problem, &Problem)| {
         let breaks_start = cause.is(Tag::BreaksStart) && symptom.cause.is(Tag::FailedStart);

@@ -3,6 +3,7 @@
 use keelson_wire::observation::strain::Kind;
 use keelson_wire::observation::{Strain, examine_response};
 
+use crate::why::nodes;
 use crate::why::prelude::*;
 
 /// Public tags move all the time, so a pod that is older than so many seconds gets only a note.
@@ -17,13 +18,12 @@ pub fn strains(inquiry: &Inquiry, pod: &Pod) -> Vec<Problem> {
 fn strain(inquiry: &Inquiry, pod: &Pod, strain: &Strain) -> Option<Problem> {
     let (name, amount, total) = (strain.name.clone(), strain.amount, strain.total);
     let limits = pod.container(&name).map(|container| &container.resources.limits);
-    let claim = pod
-        .volume(&name)
-        .and_then(Volume::claim)
-        .filter(|_| matches!(strain.kind(), Kind::VolumeBytes | Kind::VolumeInodes));
+    let is_volume = matches!(strain.kind(), Kind::VolumeBytes | Kind::VolumeInodes | Kind::VolumeFailed);
+    let claim = pod.volume(&name).and_then(Volume::claim).filter(|_| is_volume);
     let claim = claim.map(|claim| Ref::new("PersistentVolumeClaim", &pod.namespace, claim));
     let percent = amount.saturating_mul(100) / total.max(1);
     let problem = match (strain.kind(), claim.clone()) {
+        _ if !strain.disk.is_empty() => nodes::strain(pod.node(), strain)?,
         (Kind::Throttled, _) => CpuThrottled(name, limits?.cpu.clone(), amount, total).of(pod),
         (Kind::Memory, _) => MemoryNearLimit(name, amount, percent, limits?.memory.clone()).of(pod),
         (Kind::Killed, _) => ProcessOOMKilled(name, limits?.memory.clone(), amount).of(pod),
@@ -31,11 +31,15 @@ fn strain(inquiry: &Inquiry, pod: &Pod, strain: &Strain) -> Option<Problem> {
         (Kind::VolumeBytes, None) if name == "/dev/shm" => SharedMemoryFull(amount, total).of(pod),
         (Kind::VolumeBytes, None) => VolumeFull(name, amount, total).of(pod),
         (Kind::VolumeInodes, _) => NoInodes(name, amount, total).of(pod),
-        (Kind::Unknown, _) => return None,
+        (Kind::VolumeFailed, _) => VolumeFailed(name, pod.node()).of(pod).involving(pod.node()),
+        (Kind::Blocked, _) => BlockedOnDisk(name, pod.node()).of(pod).involving(pod.node()).advisory(pod.is_ready()),
+        (Kind::Pids, _) => return Some(OutOfPids(amount, total).of(pod)),
+        (Kind::Unknown | Kind::Conntrack, _) => return None,
     };
     let Some(claim) = claim else { return Some(problem.keyed(&strain.name)) };
     let volume = inquiry.find::<Claim>(&claim.namespace, &claim.name).unwrap_or_default().spec.volume_name;
-    Some(problem.shared(format!("{claim:#}")).involving(claim).involving(Ref::new("PersistentVolume", "", &volume)))
+    let problem = if strain.disk.is_empty() { problem.shared(format!("{claim:#}")) } else { problem };
+    Some(problem.involving(claim).involving(Ref::new("PersistentVolume", "", &volume)))
 }
 
 /// Finds a volume at the wrong path, an image that its tag has left behind, and a shell that swallows SIGTERM.

@@ -98,7 +98,7 @@ fn of_event(inquiry: &Inquiry, pod: &Pod, Event { reason, message, .. }: Event) 
         ("FailedAttachVolume", _) => AttachFailed(message.clone()).of(pod).keyed(volume),
         _ if pod.status.conditions.if_true("PodReadyToStartContainers").is_some() => return None,
         ("FailedCreatePodSandBox" | "NetworkNotReady", _) => {
-            return Some(SandboxFailed(message).of(pod).involving(pod.node()));
+            return Some(SandboxFailed(pod.node(), message).of(pod).involving(pod.node()));
         }
         _ => return None,
     };
