@@ -35,11 +35,8 @@ impl Adviser {
             "system:kube-controller-manager" => Ok(Adviser::Controllers),
             _ => {
                 let resource = GroupResource::new(RESOURCE[0], RESOURCE[2]);
-                Err(StatusError::forbidden(
-                    &resource,
-                    "",
-                    "only the scheduler and the controllers may serve these queries",
-                ))
+                let why = "only the scheduler and the controllers may serve these queries";
+                Err(StatusError::forbidden(&resource, "", why))
             }
         }
     }

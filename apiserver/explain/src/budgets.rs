@@ -5,9 +5,9 @@ use std::collections::HashMap;
 use keelson_objects::{meta, time};
 use serde_json::Value;
 
-use super::objects::{BUDGETS, Ref, count, has_ended, is_leaving, is_ready, listed, phase};
+use super::objects::{BUDGETS, Ref, has_ended, is_leaving, is_ready, listed, phase};
 use super::view::Visible;
-use crate::fields::FieldsMut;
+use crate::fields::{Fields, FieldsMut};
 use crate::subresources::eviction::budget;
 
 /// By namespace, read when they are first needed.
@@ -24,12 +24,8 @@ impl Budgets {
     fn covering(&mut self, view: &Visible, pod: &Value) -> Vec<&mut Value> {
         let namespace = meta::namespace(pod);
         let read = || view.memory.keep(view.outlines(BUDGETS, namespace));
-        self.0
-            .entry(namespace.to_owned())
-            .or_insert_with(read)
-            .iter_mut()
-            .filter(|it| budget::covers(it, pod))
-            .collect()
+        let budgets = self.0.entry(namespace.to_owned()).or_insert_with(read);
+        budgets.iter_mut().filter(|it| budget::covers(it, pod)).collect()
     }
 
     /// Takes the pod off its budget, or says why it has to stay.
@@ -37,26 +33,25 @@ impl Budgets {
         if has_ended(pod) || is_leaving(pod) || phase(pod) == "Pending" {
             return Ok(());
         }
-        let (budget, message) = match self.covering(view, pod).as_mut_slice() {
+        let mut covering = self.covering(view, pod);
+        let message = match covering.as_mut_slice() {
             [] => return Ok(()),
             [budget] if !is_ready(pod) && budget::gives_up_unready(budget) => return Ok(()),
-            [budget] => match budget::spend(budget, meta::name(pod), &time::now_seconds()) {
-                Ok(()) => {
+            [budget] => {
+                if budget::spend(budget, meta::name(pod), &time::now_seconds()).is_ok() {
                     shift(budget, -i64::from(is_ready(pod)));
                     return Ok(());
                 }
-                Err(_) => (budget.clone(), format!("{} allows no eviction: {}", Ref::of(budget), state(budget))),
-            },
+                let [desired, healthy] = ["desiredHealthy", "currentHealthy"].map(|field| count(budget, field));
+                format!("{} allows no eviction: it needs {desired} healthy pods and has {healthy}", Ref::of(budget))
+            }
             several => {
                 let names = listed(several.iter().map(|budget| Ref::of(budget)));
-                (
-                    several[0].clone(),
-                    format!("a pod with several budgets cannot be evicted, and {names} select the same"),
-                )
+                format!("a pod with several budgets cannot be evicted, and {names} select the same")
             }
         };
         Err(match view.may_list(BUDGETS, meta::namespace(pod)) {
-            true => Blocked { budget: Some(budget), message },
+            true => Blocked { budget: Some(covering[0].clone()), message },
             false => Blocked { budget: None, message: "a PodDisruptionBudget allows no eviction".to_owned() },
         })
     }
@@ -75,6 +70,7 @@ fn shift(budget: &mut Value, by: i64) {
     budget.object("status").put("disruptionsAllowed", allowed);
 }
 
-fn state(budget: &Value) -> String {
-    format!("it needs {} healthy pods and has {}", count(budget, "desiredHealthy"), count(budget, "currentHealthy"))
+/// Zero where the status leaves it out.
+fn count(budget: &Value, field: &str) -> i64 {
+    budget.sub("status").int(field).unwrap_or(0)
 }

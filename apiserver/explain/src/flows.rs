@@ -59,7 +59,7 @@ struct End {
     object: Ref,
     /// By which a policy would select its pods.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    labels: BTreeMap<String, String>,
+    labels: Texts,
     /// Of what is no pod.
     #[serde(skip_serializing_if = "String::is_empty")]
     address: String,
@@ -103,10 +103,8 @@ fn young(view: &View, namespace: &str, all: &[Traffic], counted_seconds: i64) ->
         *age = view.age(pod.created).max(*age);
     }
     let warning = |(workload, age)| {
-        format!(
-            "{workload} was observed for only {}: the connections of its earlier pods are not known.",
-            duration(age)
-        )
+        let time = duration(age);
+        format!("{workload} was observed for only {time}: the connections of its earlier pods are not known.")
     };
     oldest.into_iter().filter(|(_, age)| *age < counted_seconds).map(warning).collect()
 }

@@ -8,7 +8,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use crate::cache::Entry;
-pub use crate::conditions::{condition, is_ready};
+pub use crate::conditions::{condition_if, is_ready};
 use crate::fields::Fields;
 
 /// Group and resource.
@@ -95,11 +95,6 @@ pub fn is_leaving(object: &Value) -> bool {
 
 pub fn node_of(pod: &Value) -> &str {
     pod.sub("spec").text("nodeName")
-}
-
-/// Zero where the status leaves it out.
-pub fn count(object: &Value, field: &str) -> i64 {
-    object.sub("status").int(field).unwrap_or(0)
 }
 
 /// Whether the text is anywhere in the object's JSON. It spares parsing most of a large cluster's objects.

@@ -142,13 +142,11 @@ impl Connection<'_> {
     fn is_admitted(&self, view: &Visible, admission: &Admission, peer: &End) -> Result<bool, StatusError> {
         let own = Protocol::parse(Some(self.protocol)).unwrap_or(Protocol::Tcp);
         let is_port = |port: &Port| match port {
-            Port::Any(protocol) => *protocol == own,
-            Port::Range(protocol, first, last) => {
-                *protocol == own && (i64::from(*first)..=i64::from(*last)).contains(&self.port)
-            }
-            Port::Named(protocol, name) => {
-                *protocol == own
-                    && self.target.pod.port_number(self.protocol, &PortRef::Name(name.to_string())) == Some(self.port)
+            Port::Any(protocol) | Port::Range(protocol, ..) | Port::Named(protocol, _) if *protocol != own => false,
+            Port::Any(_) => true,
+            Port::Range(_, first, last) => (i64::from(*first)..=i64::from(*last)).contains(&self.port),
+            Port::Named(_, name) => {
+                self.target.pod.port_number(self.protocol, &PortRef::Name(name.to_string())) == Some(self.port)
             }
         };
         if admission.ports.as_ref().is_some_and(|ports| !ports.iter().any(is_port)) {

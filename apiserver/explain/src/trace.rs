@@ -11,12 +11,10 @@ use keelson_process::telemetry::SpanRecord;
 use serde::Serialize;
 
 use super::Explain;
-use super::objects::{PODS, mentions};
-use super::view::Reader;
-use super::view::spans::{Gathered, MAX_SPANS};
+use super::objects::{JOBS, PODS, mentions};
+use super::view::spans::{Collector, MAX_SPANS};
 use crate::cache::Entry;
 use crate::caller::{Caller, Parameters};
-use crate::registry::Kind;
 
 /// The response of the trace endpoint: a trace's ID, and the spans that the caller may see.
 #[derive(Serialize)]
@@ -30,37 +28,27 @@ pub struct Trace {
     notes: Vec<String>,
 }
 
-/// Returns the trace of the last spec change of the object that `parameters` name.
+/// Returns the trace of the last spec change of the object that `parameters` name, with the spans from the servers and
+/// from its pods' nodes. For a CronJob it uses the latest Job's trace.
 pub async fn trace(caller: &Caller, explain: &Explain, parameters: &Parameters) -> Result<Trace, StatusError> {
     static TURNS: Turns = Turns::new(2);
     let _turn = TURNS.take(&caller.user).await;
     let (kind, entry) = parameters.object(caller).await?;
-    collect_trace(Reader::of(caller), explain, &kind, entry).await
-}
-
-/// Gathers the spans of an object's trace from the servers and from its pods' nodes. For a CronJob it uses the latest
-/// Job's trace.
-async fn collect_trace(
-    reader: Reader<'_>,
-    explain: &Explain,
-    kind: &Kind,
-    entry: Arc<Entry>,
-) -> Result<Trace, StatusError> {
+    let mut collector = Collector::new(caller);
     if !kind.traced {
-        let kinds = reader.registry().kinds().iter().filter(|kind| kind.traced);
+        let kinds = collector.registry().kinds().iter().filter(|kind| kind.traced);
         let traced: Vec<&str> = kinds.map(|kind| &*kind.singular).collect();
         let message = format!("objects of kind {} are not traced; these are: {}", kind.singular, traced.join(", "));
         return Err(StatusError::bad_request(message));
     }
-    let entry = if kind.kind == "CronJob" { latest_job(reader, &entry).await.unwrap_or(entry) } else { entry };
+    let entry = if kind.kind == "CronJob" { latest_job(&collector, &entry).await.unwrap_or(entry) } else { entry };
     let trace = trace_id(&entry).ok_or_else(|| {
         StatusError::bad_request(format!("{} carries no trace: it was made while tracing was off", entry.name()))
     })?;
-    let mut gathered = Gathered::default();
-    gathered.ask_servers(reader, explain, trace).await?;
-    let nodes = nodes(reader, entry.namespace(), trace, gathered.spans()).await;
-    gathered.ask_nodes(reader, trace, &nodes).await;
-    let (mut spans, mut notes) = gathered.into_spans_and_notes();
+    collector.ask_servers(explain, trace).await?;
+    let nodes = nodes(&collector, entry.namespace(), trace).await;
+    collector.ask_nodes(trace, &nodes).await;
+    let Collector { mut spans, mut notes, .. } = collector;
     let omitted = spans.len().saturating_sub(MAX_SPANS);
     spans.truncate(MAX_SPANS);
     notes.extend((omitted > 0).then(|| format!("Only the first {MAX_SPANS} spans are shown.")));
@@ -68,18 +56,18 @@ async fn collect_trace(
 }
 
 /// Returns a CronJob's most recent Job. Each Job begins a trace of its own.
-async fn latest_job(reader: Reader<'_>, cron_job: &Entry) -> Option<Arc<Entry>> {
+async fn latest_job(collector: &Collector<'_>, cron_job: &Entry) -> Option<Arc<Entry>> {
     let uid = meta::uid(&cron_job.value().ok()?).to_owned();
     // The Jobs' names end in their scheduled time, so the last by name is the newest.
-    reader.chosen(("batch", "jobs"), cron_job.namespace(), |job| mentions(job, &uid)).await.pop()
+    collector.chosen(JOBS, cron_job.namespace(), |job| mentions(job, &uid)).await.pop()
 }
 
 /// Returns the nodes on which the trace's pods ran, as far as the caller may read those. The scheduler's spans cover
 /// deleted pods.
-async fn nodes(reader: Reader<'_>, namespace: &str, trace: &str, visible: &[SpanRecord]) -> Vec<String> {
-    let mut nodes: BTreeSet<String> = visible.iter().filter_map(|span| span.attributes.get("node")).cloned().collect();
-    let pods = reader.chosen(PODS, namespace, |pod| trace_id(pod) == Some(trace)).await;
-    if let Some(kind) = reader.registry().served_resource(PODS.0, PODS.1) {
+async fn nodes(collector: &Collector<'_>, namespace: &str, trace: &str) -> Vec<String> {
+    let mut nodes = BTreeSet::from_iter(collector.spans.iter().filter_map(|span| span.attributes.get("node")).cloned());
+    let pods = collector.chosen(PODS, namespace, |pod| trace_id(pod) == Some(trace)).await;
+    if let Some(kind) = collector.registry().served_resource(PODS.0, PODS.1) {
         let names = pods.iter().filter_map(|pod| pod.field(&kind, "spec.nodeName"));
         nodes.extend(names.filter(|name| !name.is_empty()).map(str::to_owned));
     }

@@ -73,7 +73,7 @@ impl<'a> Admission<'a> {
             if self.known.keys().map(String::len).sum::<usize>() > KNOWN_BYTES {
                 self.known.clear();
             }
-            let admitted = self.as_controller(&kind, object).map_err(|error| error.status().message.clone());
+            let admitted = self.as_controller(&kind, object).map_err(|error| error.to_string());
             self.known.insert(key.clone(), admitted);
         }
         let admitted = self.known[&key].clone().map_err(|message| (Type::Rejected, message))?;
@@ -106,15 +106,12 @@ impl<'a> Admission<'a> {
         }
         let is_visible = self.view.may_list(QUOTAS, namespace);
         let quotas = self.quotas(namespace);
-        let charged: Result<Vec<_>, String> = quotas.iter().map(|quota| charge(quota, &purchase)).collect();
-        let charged = charged.map_err(|why| {
-            (Type::QuotaBlocks, if is_visible { why } else { "a ResourceQuota rejects it".to_owned() })
-        })?;
-        quotas
-            .iter_mut()
-            .zip(charged)
-            .filter_map(|(quota, charged)| Some((quota, charged?)))
-            .for_each(|(quota, charged)| *quota = charged);
+        let charged = quotas.iter().map(|quota| match charge(quota, &purchase) {
+            Ok(charged) => Ok(charged.unwrap_or_else(|| quota.clone())),
+            Err(why) if is_visible => Err((Type::QuotaBlocks, why)),
+            Err(_) => Err((Type::QuotaBlocks, "a ResourceQuota rejects it".to_owned())),
+        });
+        *quotas = charged.collect::<Result<_, _>>()?;
         Ok(())
     }
 

@@ -8,7 +8,7 @@ use keelson_objects::status::StatusError;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::effects::{Effect, Type};
+use super::effects::Type;
 use super::workloads::{Tracked, is_workload};
 use super::world::World;
 use super::{configuration, references};
@@ -39,7 +39,7 @@ pub fn apply(world: &mut World, mut options: Apply) -> Result<(), StatusError> {
             // kubectl looks up all kinds before its first write, so a CustomResourceDefinition in the same file comes too late.
             let (kind, version) = (meta::kind(&object), meta::api_version(&object));
             let message = format!("the cluster has no kind {kind} in {version}; a CRD needs an earlier apply");
-            world.report(Effect::of(Type::Rejected, &object, message));
+            world.report(Type::Rejected, &object, message);
             continue;
         };
         match meta::namespace(&object) {
@@ -49,7 +49,7 @@ pub fn apply(world: &mut World, mut options: Apply) -> Result<(), StatusError> {
         }
         match one(world, &kind, &object, &options) {
             Ok(write) => writes.extend(write),
-            Err(failure) => world.report(Effect::of(Type::Rejected, &object, &failure.status().message)),
+            Err(failure) => world.report(Type::Rejected, &object, failure.to_string()),
         }
     }
     for Write { object, is_new, has_new_data } in writes {
@@ -79,22 +79,18 @@ struct Write {
 /// None: the object stays as it is.
 fn one(world: &mut World, kind: &Arc<Kind>, object: &Value, options: &Apply) -> Result<Option<Write>, StatusError> {
     let (view, this) = (world.view, Ref::of(object));
-    if this.name.is_empty()
-        || this.name.contains('/')
-        || this.namespace.contains('/')
-        || (kind.namespaced() && this.namespace.is_empty())
-    {
+    let is_incomplete = this.name.is_empty() || (kind.namespaced() && this.namespace.is_empty());
+    if is_incomplete || this.name.contains('/') || this.namespace.contains('/') {
         return Err(StatusError::bad_request("an object needs a name and a namespace, each without a slash"));
     }
     let stored = view.stored(kind, &this.namespace, &this.name)?;
     let last: Option<Value> =
         stored.as_ref().and_then(|stored| serde_json::from_str(meta::annotation(stored, LAST_APPLIED)?).ok());
-    let (verb, name, content_type, body) = match (&stored, last.filter(|_| !options.server_side)) {
-        (None, _) => (Verb::Create, "", "", object.clone()),
-        (Some(stored), Some(last)) => {
-            (Verb::Patch, this.name.as_str(), "application/merge-patch+json", three_way(&last, object, stored))
-        }
-        (Some(_), None) => (Verb::Patch, this.name.as_str(), APPLY, object.clone()),
+    let (verb, name) = if stored.is_some() { (Verb::Patch, this.name.as_str()) } else { (Verb::Create, "") };
+    let (content_type, body) = match (&stored, last.filter(|_| !options.server_side)) {
+        (None, _) => ("", object.clone()),
+        (Some(stored), Some(last)) => ("application/merge-patch+json", three_way(&last, object, stored)),
+        (Some(_), None) => (APPLY, object.clone()),
     };
     let mut request = Request::own(verb, kind, &this.namespace, name);
     request.body = Body { bytes: body.to_string().into(), content_type: content_type.to_owned() };
@@ -102,7 +98,7 @@ fn one(world: &mut World, kind: &Arc<Kind>, object: &Value, options: &Apply) -> 
     request.options.force = content_type == APPLY && (options.force_conflicts || !options.server_side);
     let mut result = view.dry_run(world.admission.assumed.clone(), Sender::Caller, request)?;
     if stored.as_ref().is_some_and(|stored| same(&essence(stored), &essence(&result))) {
-        world.report(Effect::new(Type::Unchanged, this, ""));
+        world.report_ref(Type::Unchanged, this, "");
         return Ok(None);
     }
     // A file may have an object twice.
@@ -111,7 +107,7 @@ fn one(world: &mut World, kind: &Arc<Kind>, object: &Value, options: &Apply) -> 
     let charged = references::take_node_ports(world, object)
         .and_then(|()| world.admission.charge(kind, &result, earlier.as_ref().or(stored.as_ref())));
     if let Err((r#type, why)) = charged {
-        world.report(Effect::new(r#type, this, why));
+        world.report_ref(r#type, this, why);
         return Ok(None);
     }
     let is_new = stored.is_none() && earlier.is_none();
@@ -120,14 +116,14 @@ fn one(world: &mut World, kind: &Arc<Kind>, object: &Value, options: &Apply) -> 
         let tracked = Tracked { is_rolling: true, is_applied: true, ..Tracked::read(view, result.clone()) };
         world.workloads.insert(meta::uid(&result).to_owned(), tracked);
     } else if kind.form.is_some() {
-        world.report(Effect::new(Type::Unforeseen, this.clone(), "what its operator does about it"));
+        world.report_ref(Type::Unforeseen, this.clone(), "what its operator does about it");
     } else if meta::kind(&result) != "Pod" {
         if meta::kind(&result) == "PersistentVolume" && stored.is_none() {
             result.put("status", json!({ "phase": "Available" }));
         }
         world.put(result.clone());
     }
-    world.report(Effect::new(if is_new { Type::Created } else { Type::Changed }, this.clone(), ""));
+    world.report_ref(if is_new { Type::Created } else { Type::Changed }, this.clone(), "");
     stored.iter().for_each(|stored| super::delete::report_losses(world, stored, &result));
     let differs = |field: &&str| stored.as_ref().is_none_or(|stored| !same(stored.sub(field), result.sub(field)));
     let has_new_data =
@@ -152,11 +148,8 @@ fn essence(object: &Value) -> Value {
 /// the others get the file's values. A list that differs is replaced, where kubectl would keep the items that others have added.
 fn three_way(last: &Value, wanted: &Value, stored: &Value) -> Value {
     let Some(fields) = wanted.as_object().filter(|_| stored.is_object()) else { return wanted.clone() };
-    let removed = last
-        .as_object()
-        .into_iter()
-        .flatten()
-        .filter(|(name, old)| !fields.contains_key(*name) && !same(old, &Value::Null));
+    let applied = last.as_object().into_iter().flatten();
+    let removed = applied.filter(|(name, old)| !fields.contains_key(*name) && !same(old, &Value::Null));
     let differs = |(name, value): &(&String, &Value)| {
         !(value.is_array() && *value == last.sub(name) && is_within(value, stored.sub(name)))
     };

@@ -4,7 +4,7 @@
 use keelson_objects::meta;
 use serde_json::Value;
 
-use super::effects::{Effect, Type};
+use super::effects::Type;
 use super::workloads::Tracked;
 use super::world::World;
 use crate::fields::FieldsMut;
@@ -26,7 +26,7 @@ pub fn roll_users(world: &mut World, object: &Value, exists: bool) {
         for stored in asking.filter_map(|sealed| view.open(&sealed)) {
             let tracked = world.workloads.get(meta::uid(&stored)).map(|tracked| tracked.workload.owner.clone());
             let workload = tracked.unwrap_or(stored);
-            if !world.gone.contains(meta::uid(&workload)) && rolls(&workload, &this, exists) {
+            if !world.is_gone(&workload) && rolls(&workload, &this, exists) {
                 roll(world, workload, &this);
             }
         }
@@ -40,7 +40,7 @@ pub fn report_lost_keys(world: &mut World, object: &Value) {
     let users = world.users(object, lacks_key);
     if !users.is_empty() {
         let message = format!("it lacks a key without which {} cannot start again", listed(users));
-        world.report(Effect::new(Type::Warning, this, message));
+        world.report_ref(Type::Warning, this, message);
     }
 }
 
@@ -64,7 +64,7 @@ fn roll(world: &mut World, mut workload: Value, changed: &Ref) {
         return;
     }
     meta::set_annotation(template, ROLLED, PLANNED);
-    world.report(Effect::of(Type::Changed, &workload, format!("it is rolled out again because of {changed}")));
+    world.report(Type::Changed, &workload, format!("it is rolled out again because of {changed}"));
     let (view, uid) = (world.view, meta::uid(&workload).to_owned());
     let tracked = world.workloads.entry(uid).or_insert_with(|| Tracked::read(view, workload.clone()));
     (tracked.workload.owner, tracked.is_due, tracked.is_rolling, tracked.is_applied) = (workload, true, true, true);

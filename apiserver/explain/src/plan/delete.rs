@@ -4,29 +4,29 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 
 use keelson_objects::meta;
 use keelson_objects::status::StatusError;
-use keelson_objects::storage::kept;
-use keelson_objects::storage::loss;
+use keelson_objects::storage::{CLAIM_PROTECTION, VOLUME_PROTECTION, directories, kept, loss};
 use keelson_questions::controllers::Question;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::effects::{Effect, Type};
+use super::effects::Type;
 use super::world::{End, TIMEOUT, World};
 use super::{configuration, nodes, pods, webhooks};
 use crate::advisers::Adviser;
 use crate::fields::{Fields, FieldsMut};
-use crate::objects::{CLAIMS, EVENTS, NAMESPACES, Ref, VOLUMES, condition, group_and_kind, listed, node_of, phase};
+use crate::model::non_empty;
+use crate::objects::{CLAIMS, EVENTS, NAMESPACES, Ref, VOLUMES, condition_if, group_and_kind, listed, node_of, phase};
 use crate::request_info::RequestInfo;
 use crate::view::{Lookup, Sealed, Sender, View, parsed};
 
 const MAX_OBJECTS: usize = 50_000;
 /// The cluster's own controllers remove them.
 const OWN_FINALIZERS: [&str; 7] = [
-    "kubernetes.io/pvc-protection",
-    "kubernetes.io/pv-protection",
+    CLAIM_PROTECTION,
+    VOLUME_PROTECTION,
     "batch.kubernetes.io/job-tracking",
     "customresourcecleanup.apiextensions.k8s.io",
-    "keelson.dev/directory",
+    directories::FINALIZER,
     "foregroundDeletion",
     "orphan",
 ];
@@ -69,7 +69,7 @@ pub fn delete(world: &mut World, options: Delete) -> Result<(), StatusError> {
         }
         let hindrance = hindrance(view, &object, refused.len() > refused_before);
         messages.insert(meta::uid(&object).to_owned(), hindrance.is_none().then(String::new));
-        hindrance.iter().for_each(|why| world.report(Effect::of(Type::StaysTerminating, &object, why)));
+        hindrance.iter().for_each(|why| world.report(Type::StaysTerminating, &object, why));
         named.push(object);
     }
     let Some(first) = named.first() else { return Ok(()) };
@@ -106,8 +106,7 @@ fn tell_owner(world: &mut World, object: &Value) {
         tracked.workload.parts.retain(|set| meta::uid(set) != meta::uid(object));
     } else if let Some(owner) = meta::controller(object).filter(|owner| !world.gone.contains(owner.text("uid"))) {
         let owner = Ref::new(owner.text("kind"), "", owner.text("name"));
-        let message = format!("whether the controller of {owner} creates it again");
-        world.report(Effect::of(Type::Unforeseen, object, message));
+        world.report(Type::Unforeseen, object, format!("whether the controller of {owner} creates it again"));
     }
 }
 
@@ -118,11 +117,11 @@ fn is_admitted(world: &mut World, object: &Value) -> bool {
         RequestInfo { verb: "delete", ..RequestInfo::get(&kind.group, &kind.resource, &this.namespace, &this.name) };
     if world.view.require(access).is_err() {
         let message = "whether admission lets it be deleted, since you may not delete it";
-        world.report(Effect::new(Type::Unforeseen, this, message));
+        world.report_ref(Type::Unforeseen, this, message);
         return true;
     }
     let Some(why) = world.rejection_of_deletion(Sender::Caller, object) else { return true };
-    world.report(Effect::new(Type::Rejected, this, why));
+    world.report_ref(Type::Rejected, this, why);
     false
 }
 
@@ -133,7 +132,7 @@ fn hindrance(view: &View, object: &Value, has_rejections: bool) -> Option<String
         _ if has_rejections => Some("admission keeps some of its objects".to_owned()),
         ("", "Namespace") => {
             let services = view.entries_if_allowed(("apiregistration.k8s.io", "apiservices"), "");
-            let is_down = |it: &Value| condition(it, "Available").is_some_and(|it| it.text("status") == "False");
+            let is_down = |it: &Value| condition_if(it, "Available", "False").is_some();
             let down = listed(parsed(&services).filter(is_down).map(|it| Ref::of(&it)));
             (!down.is_empty()).then(|| format!("its objects of {down} cannot be listed, since that is not available"))
         }
@@ -143,8 +142,8 @@ fn hindrance(view: &View, object: &Value, has_rejections: bool) -> Option<String
 
 fn report_rejections(world: &mut World, deleted: &Value, refused: Vec<(Value, String)>) {
     let (visible, hidden): (Vec<_>, Vec<_>) = refused.into_iter().partition(|(it, _)| is_visible(world.view, it));
-    visible.into_iter().for_each(|(object, why)| world.report(Effect::of(Type::Rejected, &object, why)));
-    hidden.into_iter().take(1).for_each(|(_, why)| world.report(Effect::of(Type::Rejected, deleted, why)));
+    visible.into_iter().for_each(|(object, why)| world.report(Type::Rejected, &object, why));
+    hidden.into_iter().take(1).for_each(|(_, why)| world.report(Type::Rejected, deleted, why));
 }
 
 fn is_visible(view: &View, object: &Value) -> bool {
@@ -174,11 +173,9 @@ fn abridged(mut object: Value) -> Value {
 
 /// Of a namespace, or of the cluster. Events are left out.
 fn everything(view: &View, namespace: &str) -> Vec<Sealed> {
-    let kinds = view.kinds();
-    let resources = kinds
-        .iter()
-        .filter(|kind| kind.namespaced() || namespace.is_empty())
-        .map(|kind| (&*kind.group, &*kind.resource));
+    let mut kinds = view.kinds();
+    kinds.retain(|kind| kind.namespaced() || namespace.is_empty());
+    let resources = kinds.iter().map(|kind| (&*kind.group, &*kind.resource));
     resources.filter(|resource| *resource != EVENTS).flat_map(|resource| view.sealed(resource, namespace)).collect()
 }
 
@@ -230,19 +227,14 @@ fn collected(
 
 fn remove(world: &mut World, object: &Value, message: &str) {
     let (view, this, (group, kind)) = (world.view, Ref::of(object), group_and_kind(object));
-    let holders = if kind == "PersistentVolumeClaim" {
-        world.users(object, |pod| pod.claims().contains(&this.name))
-    } else {
-        Vec::new()
+    let holders = match kind {
+        "PersistentVolumeClaim" => world.users(object, |pod| pod.claims().contains(&this.name)),
+        _ => Vec::new(),
     };
     let is_held = !holders.is_empty() || (kind == "PersistentVolume" && phase(object) == "Bound");
+    let node = || view.outline(("", "nodes"), "", node_of(object));
     match kind {
-        "Pod"
-            if nodes::belongs_to_node(object)
-                && view
-                    .outline(("", "nodes"), "", node_of(object))
-                    .is_some_and(|node| world.gone.contains(meta::uid(&node))) =>
-        {
+        "Pod" if nodes::belongs_to_node(object) && node().is_some_and(|node| world.is_gone(&node)) => {
             world.remove(object);
             world.report_pod(Type::PodEnds, object, node_of(object), message);
         }
@@ -264,49 +256,47 @@ fn remove(world: &mut World, object: &Value, message: &str) {
     match (group, kind) {
         ("", "Pod") => {}
         ("", "PersistentVolumeClaim") if is_held => {
-            world.report(Effect::of(Type::StaysTerminating, object, format!("it is used by {}", listed(holders))))
+            world.report(Type::StaysTerminating, object, format!("it is used by {}", listed(holders)))
         }
-        _ if is_held => world.report(Effect::of(Type::StaysTerminating, object, "it is bound to a claim")),
-        _ => world.report(Effect::of(Type::Deleted, object, message)),
+        _ if is_held => world.report(Type::StaysTerminating, object, "it is bound to a claim"),
+        _ => world.report(Type::Deleted, object, message),
     }
     match (group, kind) {
         ("", "PersistentVolumeClaim") => report_volume(world, object),
         ("", "PersistentVolume") if object.sub("spec").text("persistentVolumeReclaimPolicy") == "Delete" => {
-            world.report(Effect::of(Type::DataLost, object, "its reclaim policy is Delete"));
+            world.report(Type::DataLost, object, "its reclaim policy is Delete");
         }
         ("", "ConfigMap" | "Secret" | "ServiceAccount")
         | ("scheduling.k8s.io", "PriorityClass")
         | ("node.k8s.io", "RuntimeClass") => {
             let users = world.users(object, |pod| pods::needs(pod, object));
             if !users.is_empty() {
-                let message = format!("{} cannot start again without it", listed(users));
-                world.report(Effect::of(Type::Warning, object, message));
+                world.report(Type::Warning, object, format!("{} cannot start again without it", listed(users)));
             }
         }
         ("networking.k8s.io", "Ingress") | ("gateway.networking.k8s.io", "Gateway" | "ListenerSet") => {
             let message = "whether another namespace then gets its hosts, unless they are reserved";
-            world.report(Effect::of(Type::Unforeseen, object, message));
+            world.report(Type::Unforeseen, object, message);
         }
         ("apps", "StatefulSet") => {
             let claims = view.selected(CLAIMS, &this.namespace, &crate::view::selector_of(object));
-            let kept = view.memory.hold(parsed(&claims).filter(|claim| !world.gone.contains(meta::uid(claim))));
-            kept.iter().for_each(|claim| {
-                world.report(Effect::of(Type::Stays, claim, format!("{this} leaves its claims, with their data")))
-            });
+            for claim in view.memory.hold(parsed(&claims).filter(|claim| !world.is_gone(claim))) {
+                world.report(Type::Stays, &claim, format!("{this} leaves its claims, with their data"));
+            }
         }
         _ => {}
     }
     let foreign = listed(meta::finalizers(object).filter(|finalizer| !OWN_FINALIZERS.contains(finalizer)));
     if !foreign.is_empty() {
         let message = format!("it stays Terminating until a controller removes its finalizer {foreign}");
-        world.report(Effect::of(Type::Unforeseen, object, message));
+        world.report(Type::Unforeseen, object, message);
     }
 }
 
 /// What a controller deletes after this update.
 pub fn report_losses(world: &mut World, present: &Value, updated: &Value) {
     if loss::reclaims(present, updated) {
-        world.report(Effect::of(Type::DataLost, updated, "it is Released, and would no longer be retained"));
+        world.report(Type::DataLost, updated, "it is Released, and would no longer be retained");
     }
     if !loss::deletes_claims(present, updated) {
         return;
@@ -314,37 +304,26 @@ pub fn report_losses(world: &mut World, present: &Value, updated: &Value) {
     let mut claims = world.view.entries(CLAIMS, meta::namespace(present));
     claims.retain(|claim| loss::scales_away(present, updated, claim.name()));
     for claim in parsed(&claims) {
-        world.report(Effect::of(Type::Deleted, &claim, format!("{} has whenScaled: Delete", Ref::of(updated))));
+        world.report(Type::Deleted, &claim, format!("{} has whenScaled: Delete", Ref::of(updated)));
         report_volume(world, &claim);
     }
 }
 
 fn report_volume(world: &mut World, claim: &Value) {
-    let name = claim.sub("spec").text("volumeName");
-    if name.is_empty() {
-        return;
-    }
+    let Some(name) = non_empty(claim.sub("spec").text("volumeName")) else { return };
     match world.view.get(VOLUMES, "", name) {
         Lookup::Found(volume) => {
-            let (policy, size) = (
-                volume.sub("spec").text("persistentVolumeReclaimPolicy"),
-                volume.at(&["spec", "capacity"]).text("storage"),
-            );
-            let r#type = if policy == "Retain" { Type::Stays } else { Type::DataLost };
-            let period = meta::annotation(&volume, kept::KEEP_DELETED).filter(|_| kept::is_kept(&volume));
-            let later =
-                period.map(|it| format!("; keelson undelete brings it back for up to {it}")).unwrap_or_default();
-            world.report(Effect::of(
-                r#type,
-                &volume,
-                format!("{size} of {}, with the reclaim policy {policy}{later}", Ref::of(claim)),
-            ));
+            let policy = volume.sub("spec").text("persistentVolumeReclaimPolicy");
+            let size = volume.at(&["spec", "capacity"]).text("storage");
+            let mut message = format!("{size} of {}, with the reclaim policy {policy}", Ref::of(claim));
+            if let Some(period) = meta::annotation(&volume, kept::KEEP_DELETED).filter(|_| kept::is_kept(&volume)) {
+                message += &format!("; keelson undelete brings it back for up to {period}");
+            }
+            world.report(if policy == "Retain" { Type::Stays } else { Type::DataLost }, &volume, message);
         }
-        Lookup::Hidden => world.report(Effect::of(
-            Type::Warning,
-            claim,
-            "its data goes too, unless its volume has the reclaim policy Retain",
-        )),
+        Lookup::Hidden => {
+            world.report(Type::Warning, claim, "its data goes too, unless its volume has the reclaim policy Retain")
+        }
         Lookup::Missing => {}
     }
 }

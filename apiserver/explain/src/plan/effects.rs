@@ -50,14 +50,8 @@ pub struct Effect {
 
 impl Effect {
     pub fn new(r#type: Type, object: Ref, message: impl Into<String>) -> Effect {
-        Effect {
-            r#type,
-            stuck: r#type >= Type::ControlPlaneLost,
-            object,
-            workload: None,
-            node: String::new(),
-            message: message.into(),
-        }
+        let stuck = r#type >= Type::ControlPlaneLost;
+        Effect { r#type, stuck, object, workload: None, node: String::new(), message: message.into() }
     }
 
     pub fn of(r#type: Type, object: &Value, message: impl Into<String>) -> Effect {

@@ -10,14 +10,15 @@ use keelson_questions::controllers::Question;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::effects::{Effect, Type};
+use super::effects::Type;
 use super::workloads::owner_of;
 use super::world::{End, TIMEOUT, World};
 use super::{quorum, webhooks};
 use crate::advisers::Adviser;
 use crate::fields::{Fields, FieldsMut};
+use crate::model::{Claim, Object as _, Pod, Volume};
 use crate::objects::{
-    CLAIMS, NODES, PODS, Ref, VOLUMES, condition, duration, has_ended, is_leaving, is_ready, listed, mentions, node_of,
+    NODES, PODS, Ref, VOLUMES, condition_if, duration, has_ended, is_leaving, is_ready, listed, mentions, node_of,
 };
 use crate::registry::Verb;
 use crate::request::{Body, Request};
@@ -53,7 +54,7 @@ pub fn drain(world: &mut World, Drain { node, surge: surges, pod_selector }: Dra
     let selected = residents(world, &node)?.into_iter().filter(|pod| selector.matches(pod));
     let (own, mut waiting): (Vec<_>, Vec<_>) = selected.partition(belongs_to_node);
     if let Err(rejection) = cordon(world, &node) {
-        world.report(Effect::of(Type::Rejected, &node, format!("it is not cordoned: {}", rejection.status().message)));
+        world.report(Type::Rejected, &node, format!("it is not cordoned: {rejection}"));
         return Ok(());
     }
     own.iter().for_each(|pod| world.report_pod(Type::Stays, pod, node_of(pod), "it belongs to the node"));
@@ -79,7 +80,7 @@ pub fn drain(world: &mut World, Drain { node, surge: surges, pod_selector }: Dra
             return Ok(());
         }
         world.settle()?;
-        waiting = blocked.into_iter().map(|(pod, _)| pod).filter(|pod| !world.gone.contains(meta::uid(pod))).collect();
+        waiting = blocked.into_iter().map(|(pod, _)| pod).filter(|pod| !world.is_gone(pod)).collect();
     }
 }
 
@@ -88,20 +89,15 @@ pub fn drain(world: &mut World, Drain { node, surge: surges, pod_selector }: Dra
 fn move_volumes(world: &mut World, node: &Value, pods: &[Value], moves_all: bool) {
     let mut moved = HashSet::new();
     for pod in pods.iter().filter(|pod| moves_all || moves::is_wanted_on_drain(pod, node)) {
-        let sources = pod.sub("spec").items("volumes").iter().filter_map(|source| source.get("persistentVolumeClaim"));
-        for source in sources {
-            let Some(claim) = world.view.get(CLAIMS, meta::namespace(pod), source.text("claimName")).found() else {
-                continue;
-            };
-            let Some(mut volume) = world.view.get(VOLUMES, "", claim.sub("spec").text("volumeName")).found() else {
-                continue;
-            };
+        for name in Pod::from_value(pod).spec.volumes.iter().filter_map(Volume::claim) {
+            let Some(claim) = world.view.find::<Claim>(meta::namespace(pod), name) else { continue };
+            let Some(mut volume) = world.view.get(VOLUMES, "", &claim.spec.volume_name).found() else { continue };
             let can_move =
                 moves::is_directory_on(&volume, meta::name(node)) && meta::annotation(node, moves::CAPABLE).is_some();
             if can_move && moved.insert(meta::name(&volume).to_owned()) {
                 let message =
-                    format!("the data of {} moves to the node that takes its pod, if one does", Ref::of(&claim));
-                world.report(Effect::of(Type::Changed, &volume, message));
+                    format!("the data of {} moves to the node that takes its pod, if one does", claim.to_ref());
+                world.report(Type::Changed, &volume, message);
                 volume.object("spec").remove_field("nodeAffinity");
                 world.put(volume);
             }
@@ -132,14 +128,14 @@ fn admitted_evictions(world: &mut World, node: &Value, mut pods: Vec<Value>) -> 
     });
     if !is_complete {
         let message = "whether admission lets its pods be evicted, since you may not evict them";
-        world.report(Effect::of(Type::Unforeseen, node, message));
+        world.report(Type::Unforeseen, node, message);
     }
     pods
 }
 
 /// Of a pod that is deleted. Only its node can say that it has stopped.
 pub fn report_unconfirmed(world: &mut World, pod: &Value) {
-    let is_silent = |node: Value| condition(&node, "Ready").is_some_and(|ready| ready.text("status") == "Unknown");
+    let is_silent = |node: Value| condition_if(&node, "Ready", "Unknown").is_some();
     if !has_ended(pod) && world.outline(NODES, &Ref::new("Node", "", node_of(pod))).is_some_and(is_silent) {
         let message = "its node does not respond, and cannot confirm that it has stopped";
         world.report_pod(Type::StaysTerminating, pod, "", message);
@@ -167,17 +163,14 @@ fn replace_first(world: &mut World, pods: Vec<Value>, is_requested: bool) -> Res
         let ready = own.iter().filter(|other| is_ready(other)).count() as i64;
         let wanted = owner.sub("spec").int("replicas").unwrap_or(1);
         let lacks = lacking.entry(meta::uid(&owner).to_owned()).or_insert(wanted - ready);
-        if world.gone.contains(meta::uid(&pod)) {
-            continue;
-        }
-        if *lacks > 0 {
+        if *lacks > 0 && !world.is_gone(&pod) {
             *lacks -= 1;
             world.report_pod(Type::NotReplaced, &pod, node_of(&pod), "its eviction waits until a replacement is ready");
         } else {
             free.push(pod);
         }
     }
-    free.retain(|pod| !world.gone.contains(meta::uid(pod)));
+    free.retain(|pod| !world.is_gone(pod));
     Ok(free)
 }
 
@@ -199,7 +192,7 @@ pub fn lose(world: &mut World, name: &str) -> Result<(), StatusError> {
         let message = format!(
             "{why}. Pods on other nodes go on running unless they have fast failover, but the API stops, and no pod is started or moved"
         );
-        world.report(Effect::of(Type::ControlPlaneLost, &node, message));
+        world.report(Type::ControlPlaneLost, &node, message);
         for pod in &pods {
             let message = "it is down, and no control plane is left to replace it";
             world.report_pod(Type::NotReplaced, pod, node_of(pod), message);
@@ -216,20 +209,15 @@ pub fn lose(world: &mut World, name: &str) -> Result<(), StatusError> {
     for (pod, stay) in pods.iter().zip(stays) {
         if let Some(why) = stay.and_then(|_| world.rejection_of_deletion(Sender::Controller, pod)) {
             world.report_pod(Type::NotReplaced, pod, node_of(pod), format!("it is down, and is not deleted: {why}"));
-            continue;
-        }
-        match stay {
-            _ if condition(pod, fencing::CONDITION).is_some_and(|it| it.text("status") == "True") => {
-                world.end_pod(pod, End::Deleted, "it is down at once, and deleted when its node's lease has expired");
-                report_scratch(world, pod);
-            }
-            Some(seconds) => {
-                let delay = duration(seconds);
-                let message = format!("it is down at once, and given up {delay} after the node is found unreachable");
-                world.end_pod(pod, End::Lost, &message);
-                report_scratch(world, pod);
-            }
-            None => world.report_pod(Type::NotReplaced, pod, node_of(pod), "it tolerates an unreachable node for ever"),
+        } else if condition_if(pod, fencing::CONDITION, "True").is_some() {
+            world.end_pod(pod, End::Deleted, "it is down at once, and deleted when its node's lease has expired");
+            report_scratch(world, pod);
+        } else if let Some(delay) = stay.map(duration) {
+            let message = format!("it is down at once, and given up {delay} after the node is found unreachable");
+            world.end_pod(pod, End::Lost, &message);
+            report_scratch(world, pod);
+        } else {
+            world.report_pod(Type::NotReplaced, pod, node_of(pod), "it tolerates an unreachable node for ever");
         }
     }
     webhooks::report_losses(world);
@@ -253,12 +241,11 @@ pub fn report_losses(world: &mut World, node: &Value) {
             .any(|it| it.text("operator") == "In" && [json!([name]), json!([host])].contains(it.sub("values")))
         {
             let claim = volume.sub("spec").sub("claimRef");
-            let user = if claim.is_object() {
-                format!(", and is that of claim {}/{}", claim.text("namespace"), claim.text("name"))
-            } else {
-                String::new()
-            };
-            world.report(Effect::of(Type::DataLost, &volume, format!("it is on this node only{user}")));
+            let mut message = "it is on this node only".to_owned();
+            if claim.is_object() {
+                message += &format!(", and is that of claim {}/{}", claim.text("namespace"), claim.text("name"));
+            }
+            world.report(Type::DataLost, &volume, message);
         }
     }
 }

@@ -1,6 +1,5 @@
 //! What a pod needs beside a node.
 
-use keelson_objects::meta;
 use serde_json::{Value, json};
 
 use crate::fields::{Fields, FieldsMut};
@@ -18,26 +17,10 @@ pub fn needs(pod: &Pod, object: &Value) -> bool {
     }
 }
 
-/// The claims that are made for the pod's ephemeral volumes.
-pub fn ephemeral_claims(pod: &Value) -> Vec<Value> {
-    let claim = |volume: &Value| {
-        let template =
-            Some(volume.sub("ephemeral").sub("volumeClaimTemplate")).filter(|template| template.is_object())?;
-        let name = format!("{}-{}", meta::name(pod), volume.text("name"));
-        let metadata = json!({ "name": name, "namespace": meta::namespace(pod), "ownerReferences": [meta::controller_reference(pod, "v1", "Pod")] });
-        Some(
-            json!({ "apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": metadata, "spec": template.sub("spec") }),
-        )
-    };
-    pod.sub("spec").items("volumes").iter().filter_map(claim).collect()
-}
-
 pub fn make_ready(pod: &mut Value, node: &str, now: &str) {
     pod.object("spec").put("nodeName", node);
-    pod.put(
-        "status",
-        json!({ "phase": "Running", "conditions": [{ "type": "Ready", "status": "True", "lastTransitionTime": now }] }),
-    );
+    let ready = json!({ "type": "Ready", "status": "True", "lastTransitionTime": now });
+    pod.put("status", json!({ "phase": "Running", "conditions": [ready] }));
 }
 
 /// Leaves out what matters only once the pod runs, which is most of a large one. No controller, quota or scheduler reads it.

@@ -4,25 +4,24 @@ use keelson_objects::meta;
 use serde_json::{Value, json};
 
 use super::admission::Rejection;
-use super::effects::{Effect, Type};
+use super::effects::Type;
 use super::world::{Provision, World};
 use crate::fields::Fields;
 use crate::model::{Object as _, Route, Service};
-use crate::objects::{Ref, Resource, SERVICES, group_and_kind};
+use crate::objects::{GATEWAY_API, Ref, Resource, SERVICES, group_and_kind};
 use crate::view::Lookup;
 
 pub fn check(world: &mut World, object: &Value) {
     let spec = object.sub("spec");
     match group_and_kind(object) {
         ("", "PersistentVolumeClaim") => match world.provide(object) {
-            Provision::Never(why) => world.report(Effect::of(Type::NotServed, object, why)),
-            Provision::Unknown(what) => world.report(Effect::of(Type::Unforeseen, object, what)),
+            Provision::Never(why) => world.report(Type::NotServed, object, why),
+            Provision::Unknown(what) => world.report(Type::Unforeseen, object, what),
             Provision::Certain => {}
         },
         ("networking.k8s.io", "Ingress") => ingress(world, object),
-        ("gateway.networking.k8s.io", "Gateway") => {
-            let classes = ("gateway.networking.k8s.io", "gatewayclasses");
-            require_class(world, object, classes, "GatewayClass", spec.text("gatewayClassName"));
+        (GATEWAY_API, "Gateway") => {
+            require_class(world, object, (GATEWAY_API, "gatewayclasses"), "GatewayClass", spec.text("gatewayClassName"))
         }
         ("resource.k8s.io", kind @ ("ResourceClaim" | "ResourceClaimTemplate")) => {
             let spec = if kind == "ResourceClaim" { spec } else { spec.sub("spec") };
@@ -33,8 +32,7 @@ pub fn check(world: &mut World, object: &Value) {
         }
         ("batch", "CronJob") => cron_job(world, object),
         ("admissionregistration.k8s.io", "ValidatingWebhookConfiguration" | "MutatingWebhookConfiguration") => {
-            let message = "what its webhooks say about later objects and new pods";
-            world.report(Effect::of(Type::Unforeseen, object, message));
+            world.report(Type::Unforeseen, object, "what its webhooks say about later objects and new pods");
         }
         _ => {}
     }
@@ -43,25 +41,22 @@ pub fn check(world: &mut World, object: &Value) {
 fn require_class(world: &mut World, object: &Value, resource: Resource, kind: &str, name: &str) {
     let class = Ref::new(kind, "", name);
     if !name.is_empty() && world.outline(resource, &class).is_none() {
-        world.report(Effect::of(Type::NotServed, object, format!("{class} does not exist")));
+        world.report(Type::NotServed, object, format!("{class} does not exist"));
     }
 }
 
 fn ingress(world: &mut World, ingress: &Value) {
     let (route, classes) = (Route::from_value(ingress), ("networking.k8s.io", "ingressclasses"));
     require_class(world, ingress, classes, "IngressClass", &route.spec.ingress_class_name);
-    world.report(Effect::of(Type::Unforeseen, ingress, "whether another namespace has one of its hosts"));
-    let lack = route.backends().find_map(|(name, port)| {
+    world.report(Type::Unforeseen, ingress, "whether another namespace has one of its hosts");
+    for (name, port) in route.backends() {
         let service = Ref::new("Service", &route.namespace, name);
-        match world.get(SERVICES, &service) {
-            Lookup::Missing => Some(format!("{service} does not exist")),
-            other => {
-                Service::from_value(&other.found()?).lacks_port(&port).then(|| format!("{service} has no port {port}"))
-            }
-        }
-    });
-    if let Some(why) = lack {
-        world.report(Effect::of(Type::NotServed, ingress, why));
+        let lack = match world.get(SERVICES, &service) {
+            Lookup::Missing => "does not exist".to_owned(),
+            Lookup::Found(found) if Service::from_value(&found).lacks_port(&port) => format!("has no port {port}"),
+            _ => continue,
+        };
+        return world.report(Type::NotServed, ingress, format!("{service} {lack}"));
     }
 }
 
@@ -74,12 +69,10 @@ fn cron_job(world: &mut World, job: &Value) {
         "ownerReferences": [meta::controller_reference(job, "batch/v1", "Job")],
     });
     let pod = json!({ "apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": template.sub("spec") });
-    let problem = match world.admission.admit_uncharged(&pod) {
-        Ok((_, pod)) => world.lack_of(&pod).map(|why| (Type::CannotStart, format!("its pods cannot start: {why}"))),
-        Err((r#type, why)) => Some((r#type, format!("its pods are not created: {why}"))),
-    };
-    if let Some((r#type, message)) = problem {
-        world.report(Effect::of(r#type, job, message));
+    match world.admission.admit_uncharged(&pod).map(|(_, pod)| world.lack_of(&pod)) {
+        Ok(None) => {}
+        Ok(Some(why)) => world.report(Type::CannotStart, job, format!("its pods cannot start: {why}")),
+        Err((r#type, why)) => world.report(r#type, job, format!("its pods are not created: {why}")),
     }
 }
 

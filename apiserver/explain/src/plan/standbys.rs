@@ -4,7 +4,7 @@ use keelson_objects::{fencing, meta, time};
 use keelson_standby::{MAX_DATA_LOSS, REQUEST, Summary, max_data_loss};
 use serde_json::{Value, json};
 
-use super::effects::{Effect, Type};
+use super::effects::Type;
 use super::world::World;
 use crate::fields::{Fields, FieldsMut};
 use crate::model::{Object as _, Pod};
@@ -16,7 +16,7 @@ pub fn report_loss(world: &mut World, volume: &Value, node: &str) -> bool {
     let Some(summary) = Summary::of(volume, find_node, time::now().as_second()) else { return false };
     let [namespace, name] = ["namespace", "name"].map(|field| volume.at(&["spec", "claimRef"]).text(field));
     if summary.node.as_deref() == Some(node) {
-        world.report(Effect::of(Type::Changed, volume, format!("claim {namespace}/{name} loses its standby")));
+        world.report(Type::Changed, volume, format!("claim {namespace}/{name} loses its standby"));
         return true;
     }
     if summary.lag_seconds.is_none() || !keelson_objects::storage::moves::is_directory_on(volume, node) {
@@ -40,6 +40,6 @@ pub fn report_loss(world: &mut World, volume: &Value, node: &str) -> bool {
         _ => format!("when you type `keelson volume failover {namespace}/{name}`"),
     };
     let message = format!("the latest writes to claim {namespace}/{name}: its standby on {summary} takes over {how}");
-    world.report(Effect::of(Type::DataLost, volume, message));
+    world.report(Type::DataLost, volume, message);
     true
 }

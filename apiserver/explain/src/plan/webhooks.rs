@@ -1,6 +1,6 @@
 //! Webhooks that lose their Service or all of its pods. They still respond to the plan's dry runs, and will not to the real requests.
 
-use super::effects::{Effect, Type};
+use super::effects::Type;
 use super::world::World;
 use crate::model::{Object as _, Pod, Reference, Service, WebhookConfiguration};
 use crate::objects::{PODS, Ref, WEBHOOKS};
@@ -15,7 +15,7 @@ pub fn report_losses(world: &mut World) {
                 "what it rejects while nothing responds at {service} in {}: every request that it matches, new pods too",
                 service.namespace
             );
-            world.report(Effect::new(Type::Unforeseen, configuration.to_ref(), message));
+            world.report_ref(Type::Unforeseen, configuration.to_ref(), message);
         }
     }
 }

@@ -11,6 +11,7 @@ use crate::fields::{Fields, FieldsMut};
 use crate::objects::{NODES, PODS, REPLICA_SETS, Ref, group_and_kind, is_leaving, is_ready};
 use crate::view::{View, parsed};
 
+#[derive(Default)]
 pub struct Tracked {
     pub workload: Workload,
     /// Its controller has something to sync.
@@ -81,12 +82,11 @@ impl Tracked {
     pub fn read(view: &View, owner: Value) -> Tracked {
         let kind = meta::kind(&owner);
         let parts = match kind {
-            "Deployment" => view.memory.keep(parsed(&view.parts(REPLICA_SETS, &owner))),
-            "StatefulSet" | "DaemonSet" => {
-                view.memory.keep(parsed(&view.parts(("apps", "controllerrevisions"), &owner)))
-            }
+            "Deployment" => view.parts(REPLICA_SETS, &owner),
+            "StatefulSet" | "DaemonSet" => view.parts(("apps", "controllerrevisions"), &owner),
             _ => Vec::new(),
         };
+        let parts = view.memory.keep(parsed(&parts));
         let parents = if kind == "Deployment" { &parts[..] } else { std::slice::from_ref(&owner) };
         let pods = parents.iter().flat_map(|parent| view.parts(PODS, parent));
         // A Job's failure policy reads the containers' statuses. Other pods that are leaving will have gone.
@@ -98,17 +98,7 @@ impl Tracked {
         let nodes =
             view.memory.keep(nodes.map(|node| json!({ "metadata": node.sub("metadata"), "spec": node.sub("spec") })));
         let is_rolling = matches!(kind, "StatefulSet" | "DaemonSet");
-        let workload = Workload { owner, parts, pods, nodes };
-        Tracked {
-            workload,
-            is_due: true,
-            is_rolling,
-            is_applied: false,
-            rejection: None,
-            failure: None,
-            unreplaced: Vec::new(),
-            preempted: 0,
-        }
+        Tracked { workload: Workload { owner, parts, pods, nodes }, is_due: true, is_rolling, ..Tracked::default() }
     }
 
     pub fn pod(&mut self, name: &str) -> Option<&mut Value> {

@@ -120,9 +120,18 @@ impl<'a> World<'a> {
         self.view.stored(&kind, namespace, name)?.ok_or_else(|| StatusError::not_found(&kind.as_group_resource(), name))
     }
 
+    pub fn is_gone(&self, object: &Value) -> bool {
+        self.gone.contains(meta::uid(object))
+    }
+
     /// Who calls this has made sure that the caller may know.
-    pub fn report(&mut self, effect: Effect) {
-        self.effects.push(effect);
+    pub fn report(&mut self, r#type: Type, object: &Value, message: impl Into<String>) {
+        self.effects.push(Effect::of(r#type, object, message));
+    }
+
+    /// The same for an object of which only the name is at hand.
+    pub fn report_ref(&mut self, r#type: Type, object: Ref, message: impl Into<String>) {
+        self.effects.push(Effect::new(r#type, object, message));
     }
 
     /// About a pod, if the caller may read it.
@@ -132,7 +141,7 @@ impl<'a> World<'a> {
             let stored = || self.view.workload_of(&Any::from_value(pod));
             let workload = own.map_or_else(stored, |tracked| Ref::of(&tracked.workload.owner));
             let workload = Some(workload).filter(|workload| workload.kind != "Pod");
-            self.report(Effect { workload, node: node.to_owned(), ..Effect::of(r#type, pod, message) });
+            self.effects.push(Effect { workload, node: node.to_owned(), ..Effect::of(r#type, pod, message) });
         }
     }
 
@@ -151,7 +160,7 @@ impl<'a> World<'a> {
     /// Has the controller of a pod or a ReplicaSet sync it in the next round.
     pub fn track_owner_of(&mut self, object: &Value) -> Option<&mut Tracked> {
         let is_owner_gone = meta::controller(object).is_some_and(|owner| self.gone.contains(owner.text("uid")));
-        let owner = owner_of(self.view, object).filter(|owner| !self.gone.contains(meta::uid(owner)));
+        let owner = owner_of(self.view, object).filter(|owner| !self.is_gone(owner));
         // What becomes of another tenant's workload is neither shown nor needed.
         let owner = owner.filter(|owner| {
             self.view.may_list(PODS, meta::namespace(owner)) && (!is_owner_gone || meta::kind(owner) == "Deployment")
@@ -197,10 +206,8 @@ impl<'a> World<'a> {
         meta::set_text(known, "deletionTimestamp", &now);
         let conditions =
             if end == End::Deleted { json!([]) } else { json!([{ "type": "DisruptionTarget", "status": "True" }]) };
-        known.put(
-            "status",
-            json!({ "phase": if end == End::Lost { "Running" } else { "Failed" }, "conditions": conditions }),
-        );
+        let phase = if end == End::Lost { "Running" } else { "Failed" };
+        known.put("status", json!({ "phase": phase, "conditions": conditions }));
     }
 
     fn has_no_workload(&mut self, pod: &Value, end: End) {

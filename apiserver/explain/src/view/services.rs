@@ -32,23 +32,19 @@ pub enum Sender {
 impl View {
     fn tried_by(&self, sender: Sender, mut request: Request) -> Request {
         request.options.dry_run = true;
-        request.user = self.user_of(sender);
-        if !matches!(sender, Sender::Caller) {
-            request.verb = Verb::Create;
-        }
-        request
-    }
-
-    fn user_of(&self, sender: Sender) -> Arc<User> {
-        match sender {
+        request.user = match sender {
             Sender::Caller => self.caller.user.clone(),
             Sender::Controller => Arc::new(User::new("system:kube-controller-manager", &[User::AUTHENTICATED])),
             Sender::Scheduler => Arc::new(User::new("system:kube-scheduler", &[User::AUTHENTICATED])),
-        }
+        };
+        request
     }
 
     /// The object as the write would leave it, after a plan's earlier writes.
-    pub fn dry_run(&self, assumed: Arc<Assumed>, sender: Sender, request: Request) -> Result<Value, StatusError> {
+    pub fn dry_run(&self, assumed: Arc<Assumed>, sender: Sender, mut request: Request) -> Result<Value, StatusError> {
+        if !matches!(sender, Sender::Caller) {
+            request.verb = Verb::Create;
+        }
         let (cluster, request) = (self.caller.cluster.clone(), self.tried_by(sender, request));
         match self.wait(DRY_RUN_TIMEOUT, assumed.during(async move { cluster.call(request).await }))?.content {
             Content::Object(json) => serde_json::from_slice(&json).map_err(StatusError::internal),
@@ -59,10 +55,8 @@ impl View {
     /// A controller's new object as the admission plugins alone would leave it.
     pub fn admitted(&self, assumed: Arc<Assumed>, request: Request, mut object: Value) -> Result<Value, StatusError> {
         let (cluster, request) = (self.caller.cluster.clone(), self.tried_by(Sender::Controller, request));
-        self.wait(
-            DRY_RUN_TIMEOUT,
-            assumed.during(async move { cluster.admit(&request, &mut object).await.map(|_| object) }),
-        )
+        let admitting = async move { cluster.admit(&request, &mut object).await.map(|_| object) };
+        self.wait(DRY_RUN_TIMEOUT, assumed.during(admitting))
     }
 
     /// Asks the admission plugins alone. An error may quote the stored object, so it is only for who may read that.
@@ -75,8 +69,7 @@ impl View {
     ) -> Result<(), StatusError> {
         let (cluster, namespace, name) = (self.caller.cluster.clone(), meta::namespace(object), meta::name(object));
         let Some(stored) = cluster.cache().get(kind, namespace, name) else { return Ok(()) };
-        let mut request = Request { user: self.user_of(sender), ..Request::own(Verb::Delete, kind, namespace, name) };
-        request.options.dry_run = true;
+        let request = self.tried_by(sender, Request::own(Verb::Delete, kind, namespace, name));
         let admitting = async move {
             let stored = converted::one(&request.kind, stored).await?.value()?;
             let (mut nothing, warnings, now) = (Value::Null, Warnings::default(), time::now_seconds());
@@ -91,10 +84,8 @@ impl View {
     /// Asks the admission plugins alone, in the caller's name.
     pub fn admit_eviction(&self, pod: &Value) -> Result<(), StatusError> {
         let (namespace, name) = (meta::namespace(pod), meta::name(pod));
-        let request = Request {
-            subresource: "eviction".to_owned(),
-            ..Request::own(Verb::Create, &self.kind(PODS)?, namespace, name)
-        };
+        let mut request = Request::own(Verb::Create, &self.kind(PODS)?, namespace, name);
+        request.subresource = "eviction".to_owned();
         let (cluster, request) = (self.caller.cluster.clone(), self.tried_by(Sender::Caller, request));
         let mut eviction = json!({ "apiVersion": "policy/v1", "kind": "Eviction", "metadata": { "name": name } });
         self.wait(DRY_RUN_TIMEOUT, async move { cluster.admit(&request, &mut eviction).await.map(drop) })

@@ -2,6 +2,7 @@
 
 use std::collections::{HashMap, HashSet};
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use http_body_util::{BodyExt, Limited};
@@ -12,11 +13,12 @@ use keelson_process::BoxError;
 use keelson_process::telemetry::{SpanRecord, read_spans};
 use tokio::sync::Semaphore;
 
-use super::Reader;
 use crate::Explain;
+use crate::cache::Entry;
 use crate::caller::{Caller, PREFIX, Parameters};
-use crate::objects::{SERVER_LABEL, is_ready, mentions};
+use crate::objects::{Resource, SERVER_LABEL, is_ready, mentions};
 use crate::reach::{self, own};
+use crate::registry::Registry;
 use crate::request_info::RequestInfo;
 
 pub const MAX_SPANS: usize = 10_000;
@@ -36,21 +38,38 @@ const SUBJECTS: [(&str, &str, &str); 6] = [
     ("job", "batch", "jobs"),
 ];
 
-/// Outside its methods, it holds only spans that the caller may see.
-#[derive(Default)]
-pub struct Gathered {
-    spans: Vec<SpanRecord>,
+/// The caller's view for `trace`, which must not block. Outside its methods, it holds only spans that the caller may see.
+pub struct Collector<'a> {
+    caller: &'a Caller,
+    pub spans: Vec<SpanRecord>,
     /// Whose spans are missing, and why.
-    notes: Vec<String>,
+    pub notes: Vec<String>,
 }
 
-impl Gathered {
-    pub fn spans(&self) -> &[SpanRecord] {
-        &self.spans
+impl<'a> Collector<'a> {
+    pub fn new(caller: &'a Caller) -> Collector<'a> {
+        Collector { caller, spans: Vec::new(), notes: Vec::new() }
     }
 
-    pub fn into_spans_and_notes(self) -> (Vec<SpanRecord>, Vec<String>) {
-        (self.spans, self.notes)
+    pub fn registry(&self) -> &Registry {
+        self.caller.cluster.registry()
+    }
+
+    /// Those of a namespace that are chosen and that the caller may read, by their names.
+    pub async fn chosen(
+        &self,
+        (group, resource): Resource<'_>,
+        namespace: &str,
+        is_chosen: impl Fn(&Entry) -> bool,
+    ) -> Vec<Arc<Entry>> {
+        let Some(all) = self.caller.cluster.snapshot(group, resource) else { return Vec::new() };
+        let mut readable = Vec::new();
+        for entry in all.in_namespace(namespace) {
+            if is_chosen(entry) && self.caller.may_read(group, resource, entry.namespace(), entry.name()).await {
+                readable.push(entry.clone());
+            }
+        }
+        readable
     }
 
     fn add(&mut self, machine: &str, outcome: Result<Vec<SpanRecord>, String>) {
@@ -61,19 +80,14 @@ impl Gathered {
     }
 
     /// A server's address, which an error may repeat, is for those who may see the control plane.
-    pub async fn ask_servers(
-        &mut self,
-        Reader { caller }: Reader<'_>,
-        explain: &Explain,
-        trace: &str,
-    ) -> Result<(), StatusError> {
-        let (cluster, path) = (&caller.cluster, &format!("{PREFIX}trace/spans?trace={trace}"));
+    pub async fn ask_servers(&mut self, explain: &Explain, trace: &str) -> Result<(), StatusError> {
+        let (cluster, path) = (&self.caller.cluster, &format!("{PREFIX}trace/spans?trace={trace}"));
         let this = SocketAddr::new(cluster.settings().advertise_address, cluster.settings().secure_port);
         let others: Vec<SocketAddr> = reach::servers::published(cluster).into_iter().filter(|it| *it != this).collect();
         let asked = others.iter().map(|it| receive(own::get_from_server(cluster, *it, path), MAX_BYTES_PER_SERVER));
         let (local, remote) = tokio::join!(of_this_machine(explain, trace), futures::future::join_all(asked));
         self.spans.extend(local?);
-        let may_know = caller.may(RequestInfo::list("", "componentstatuses", "")).await;
+        let may_know = self.caller.may(RequestInfo::list("", "componentstatuses", "")).await;
         for (server, outcome) in others.iter().zip(remote) {
             match may_know {
                 true => self.add(&format!("server {server}"), outcome),
@@ -91,13 +105,13 @@ impl Gathered {
                 self.add(&machine, Err("it is away".to_owned()));
             }
         }
-        self.spans = visible(caller, std::mem::take(&mut self.spans)).await;
+        self.spans = visible(self.caller, std::mem::take(&mut self.spans)).await;
         Ok(())
     }
 
     /// The caller knows these names from pods. A node is believed only in what it says of pods.
-    pub async fn ask_nodes(&mut self, Reader { caller }: Reader<'_>, trace: &str, nodes: &[String]) {
-        let (cluster, path) = (&caller.cluster, &format!("/traces/{trace}"));
+    pub async fn ask_nodes(&mut self, trace: &str, nodes: &[String]) {
+        let (cluster, path) = (&self.caller.cluster, &format!("/traces/{trace}"));
         let ask = async |name: &str| {
             let node = cluster.cached("", "nodes", "", name).and_then(|node| node.value().ok());
             let node = node.ok_or("it is no longer in the cluster")?;
@@ -106,7 +120,7 @@ impl Gathered {
         };
         let asked = nodes.iter().take(MAX_NODES).map(|name| receive(ask(name), MAX_BYTES_PER_NODE));
         let outcomes = futures::future::join_all(asked).await;
-        let may_know = caller.may(RequestInfo::list("", "nodes", "")).await;
+        let may_know = self.caller.may(RequestInfo::list("", "nodes", "")).await;
         for (name, outcome) in nodes.iter().zip(outcomes) {
             let mut outcome = outcome.map_err(|why| if may_know { why } else { "it does not respond".to_owned() });
             if let Ok(spans) = &mut outcome {
@@ -114,7 +128,7 @@ impl Gathered {
             }
             self.add(&format!("node {name}"), outcome);
         }
-        self.spans = visible(caller, std::mem::take(&mut self.spans)).await;
+        self.spans = visible(self.caller, std::mem::take(&mut self.spans)).await;
         if nodes.len() > MAX_NODES {
             self.notes.push(format!("Only {MAX_NODES} of {} nodes were asked for their spans.", nodes.len()));
         }

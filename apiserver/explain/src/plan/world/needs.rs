@@ -6,9 +6,8 @@ use serde_json::{Value, json};
 
 use super::{Provision, World};
 use crate::fields::Fields;
-use crate::model::{Config, Object as _, Pod, Volume};
+use crate::model::{Config, Object as _, Pod, Volume, non_empty};
 use crate::objects::{CLAIMS, NODES, PODS, Ref, Resource, group_and_kind, is_leaving, mentions, node_of};
-use crate::plan::pods;
 use crate::plan::workloads::owner_of;
 use crate::view::{Lookup, parsed};
 
@@ -21,7 +20,7 @@ impl World<'_> {
     pub fn get(&self, resource: Resource, object: &Ref) -> Lookup {
         let stored = || self.view.get(resource, &object.namespace, &object.name);
         match self.written(resource, object).map_or_else(stored, Lookup::Found) {
-            Lookup::Found(found) if self.gone.contains(meta::uid(&found)) => Lookup::Missing,
+            Lookup::Found(found) if self.is_gone(&found) => Lookup::Missing,
             lookup => lookup,
         }
     }
@@ -30,7 +29,7 @@ impl World<'_> {
     pub fn outline(&self, resource: Resource, object: &Ref) -> Option<Value> {
         let found =
             self.written(resource, object).or_else(|| self.view.outline(resource, &object.namespace, &object.name));
-        found.filter(|found| !self.gone.contains(meta::uid(found)))
+        found.filter(|found| !self.is_gone(found))
     }
 
     /// The present pods that stay, and use the object.
@@ -68,11 +67,10 @@ impl World<'_> {
                 named.push((("resource.k8s.io", resource), Ref::new(kind, namespace, devices.text(field))));
             }
         }
-        named.retain(|(resource, object)| {
-            !object.name.is_empty() && matches!(self.get(*resource, object), Lookup::Missing)
-        });
-        if let Some((_, object)) = named.first() {
-            return Some(format!("{object} does not exist"));
+        for (resource, object) in named {
+            if !object.name.is_empty() && matches!(self.get(resource, &object), Lookup::Missing) {
+                return Some(format!("{object} does not exist"));
+            }
         }
         let mut claims = typed.spec.volumes.iter().filter_map(Volume::claim);
         claims.find_map(|name| self.lack_of_claim(&Ref::new("PersistentVolumeClaim", namespace, name)))
@@ -90,16 +88,21 @@ impl World<'_> {
         }
     }
 
-    /// Returns why one of them is not created, or gets no volume.
+    /// Creates the claims of the pod's ephemeral volumes. Returns why one of them is not created, or gets no volume.
     pub(super) fn create_ephemeral_claims(&mut self, pod: &Value) -> Result<Option<String>, StatusError> {
-        for claim in pods::ephemeral_claims(pod) {
-            let mut nameless = claim.clone();
-            nameless["metadata"] = json!({ "name": "planned", "namespace": meta::namespace(pod) });
-            let spec = match self.admission.admit(&nameless) {
+        let (namespace, owner) = (meta::namespace(pod), meta::controller_reference(pod, "v1", "Pod"));
+        for volume in pod.sub("spec").items("volumes") {
+            let template @ Value::Object(_) = volume.at(&["ephemeral", "volumeClaimTemplate"]) else { continue };
+            let mut claim = json!({
+                "apiVersion": "v1", "kind": "PersistentVolumeClaim",
+                "metadata": { "name": "planned", "namespace": namespace }, "spec": template.sub("spec"),
+            });
+            claim["spec"] = match self.admission.admit(&claim) {
                 Ok(admitted) => admitted.sub("spec").clone(),
                 Err((_, why)) => return Ok(Some(format!("the claim of its ephemeral volume is not created: {why}"))),
             };
-            let claim = json!({ "apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": claim.sub("metadata"), "spec": spec });
+            let name = format!("{}-{}", meta::name(pod), volume.text("name"));
+            claim["metadata"] = json!({ "name": name, "namespace": namespace, "ownerReferences": [owner] });
             if let Provision::Never(why) = self.add_claim(claim)? {
                 return Ok(Some(format!("its ephemeral volume gets no PersistentVolume: {why}")));
             }
@@ -109,7 +112,7 @@ impl World<'_> {
 
     /// The scheduler does not know which runtimes a node has.
     pub(super) fn lack_on_node(&self, pod: &Value, node: &str) -> Option<String> {
-        let name = Some(pod.sub("spec").text("runtimeClassName")).filter(|name| !name.is_empty())?;
+        let name = non_empty(pod.sub("spec").text("runtimeClassName"))?;
         let class = self.outline(("node.k8s.io", "runtimeclasses"), &Ref::new("RuntimeClass", "", name))?;
         let node = self.view.outline(NODES, "", node)?;
         let handlers = node.sub("status").items("runtimeHandlers");

@@ -41,13 +41,10 @@ impl World<'_> {
             self.effects.extend(tracked.rejection.map(|(r#type, why)| Effect::of(r#type, owner, why)));
             self.effects.extend(tracked.failure.map(|why| Effect::of(Type::JobFails, owner, why)));
             let waits = format!("{} waits until the pod is known to have stopped: delete the node", Ref::of(owner));
-            let unreplaced = tracked.unreplaced.into_iter().filter(|_| !is_explained);
-            self.effects.extend(
-                unreplaced.map(|pod| Effect {
-                    workload: Some(Ref::of(owner)),
-                    ..Effect::new(Type::NotReplaced, pod, &waits)
-                }),
-            );
+            for pod in tracked.unreplaced.into_iter().filter(|_| !is_explained) {
+                let effect = Effect::new(Type::NotReplaced, pod, &waits);
+                self.effects.push(Effect { workload: Some(Ref::of(owner)), ..effect });
+            }
         }
         self.report_unchecked_removals();
         if self.pods_made > 0 {

@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::World;
 use crate::objects::group_and_kind;
-use crate::plan::effects::{Effect, NEW, Type};
+use crate::plan::effects::{NEW, Type};
 use crate::view::Sender;
 
 /// For all of one plan. A webhook may be called for each of thousands of objects.
@@ -34,7 +34,7 @@ impl World<'_> {
 
     fn within_time(&mut self, admit: impl FnOnce() -> Result<(), StatusError>) -> Option<String> {
         let (before, began) = (self.time_on_removals?, Instant::now());
-        let rejection = admit().err().map(|error| error.status().message.clone());
+        let rejection = admit().err().map(|error| error.to_string());
         self.time_on_removals = Some(before + began.elapsed()).filter(|spent| *spent < MAX_DRY_RUN_TIME);
         rejection
     }
@@ -43,7 +43,7 @@ impl World<'_> {
         let last = self.effects.iter().rfind(|effect| matches!(effect.r#type, Type::Deleted | Type::PodEnds));
         if let (None, Some(last)) = (self.time_on_removals, last) {
             let message = "whether admission lets it and others go: asking for all of them takes too long";
-            self.report(Effect::new(Type::Unforeseen, last.object.clone(), message));
+            self.report_ref(Type::Unforeseen, last.object.clone(), message);
         }
     }
 }

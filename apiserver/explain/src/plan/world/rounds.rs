@@ -76,9 +76,9 @@ impl World<'_> {
             match self.admission.admit(&object) {
                 Ok(pod) if is_pod => self.add_pod(pod, Some(uid.to_owned()))?,
                 Ok(claim) => {
-                    self.report(Effect::new(Type::Created, this.clone(), format!("by {owner}")));
+                    self.report_ref(Type::Created, this.clone(), format!("by {owner}"));
                     if let Provision::Unknown(what) = self.add_claim(claim)? {
-                        self.report(Effect::new(Type::Unforeseen, this, what));
+                        self.report_ref(Type::Unforeseen, this, what);
                     }
                 }
                 Err(rejection) => {
@@ -94,7 +94,7 @@ impl World<'_> {
 
     /// After the last round: the controllers that would go on if some of the present pods were ready.
     pub fn report_waiting_rollouts(&mut self) -> Result<(), StatusError> {
-        let (view, mut effects) = (self.view, Vec::new());
+        let view = self.view;
         let is_unready = |pod: &Value| {
             !is_ready(pod) && !is_leaving(pod) && !has_ended(pod) && !self.new_pods.contains_key(&key(pod))
         };
@@ -118,15 +118,13 @@ impl World<'_> {
             };
             if steps.iter().any(waits) {
                 let names = listed(unready.iter().map(|pod| Ref::new("Pod", "", meta::name(pod))));
-                effects.push(match unready.iter().all(|pod| is_starting(view, &Pod::from_value(pod))) {
-                    true => Effect::of(Type::Unforeseen, owner, format!("it goes on only if {names} becomes ready")),
-                    false => {
-                        Effect::of(Type::RolloutWaits, owner, format!("it does not go on while {names} is not ready"))
-                    }
-                });
+                let (r#type, message) = match unready.iter().all(|pod| is_starting(view, &Pod::from_value(pod))) {
+                    true => (Type::Unforeseen, format!("it goes on only if {names} becomes ready")),
+                    false => (Type::RolloutWaits, format!("it does not go on while {names} is not ready")),
+                };
+                self.effects.push(Effect::of(r#type, owner, message));
             }
         }
-        self.effects.extend(effects);
         Ok(())
     }
 }
