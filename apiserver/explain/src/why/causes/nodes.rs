@@ -31,7 +31,8 @@ causes! {
         "wait a minute for the supervisor to replace it; if it stays, check that machine's disks and load";
     PodTrafficBlocked(recorded: String): "{this} has PodTrafficBlocked: {recorded}", "type that as root on the node's machine";
     MemoryPressure(recorded: String): "{this} has MemoryPressure: {recorded}", "give its pods memory limits, or add memory";
-    DiskPressure(recorded: String): "{this} has DiskPressure: {recorded}", "free or enlarge the disk of its pods and images";
+    DiskPressure(recorded: String): "{this} has DiskPressure: {recorded}",
+        "free or enlarge the disk of its pods and images (du -x, lsof +L1); by default the condition ends five minutes later";
     PIDPressure(recorded: String): "{this} has PIDPressure: {recorded}", "find the pod that leaks processes";
     NetworkUnavailable(recorded: String): "{this} has NetworkUnavailable: {recorded}", "check its network plugin";
     ImagesDamaged(recorded: String): "{this} has ImagesDamaged: {recorded}",

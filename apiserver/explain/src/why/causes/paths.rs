@@ -15,7 +15,7 @@ causes! {
     PathPortClosed(ends: Fault, ports: BTreeSet<u32>):
         ("connections {ends} on TCP port {} {}", List::from_iter(ports.iter().map(with_purpose)),
             if ends.paths.iter().all(|path| path.is_refused) { "are refused" } else { "get no response" }),
-        ("run `sudo keelson status` on {}; if all is running, {}", List::from_iter(ends.receivers()),
+        ("run `sudo keelson status` on {}; if all is running, and `ip neigh` shows that no other device has its address, {}", List::from_iter(ends.receivers()),
             open(this, &Vec::from_iter(ports.iter().map(u32::to_string)).join(","), "tcp"));
     PathTunnelBlocked(ends: Fault): "the pod network's tunnel (VXLAN, UDP port 4790) is blocked {ends}",
         ("{}; {CHECK_ROUTES}", open(this, "4790", "udp"));

@@ -24,6 +24,8 @@ causes! {
         "give it a higher priorityClassName, lower the requests of either, or add a node";
     Evicted(recorded: String) [InTemplate]: "{this} was evicted by its node: {recorded}",
         "raise its limit or its request for that resource, or use less";
+    RejectedByNode(node: Ref, recorded: String) as Evicted [NoUndo]: "{node} has rejected {this}: {recorded}",
+        "the pod fails after a back-off; if the node has recovered, delete it to have it replaced at once";
     PodDeadline as DeadlineExceeded: "{this} ran longer than its activeDeadlineSeconds",
         "raise activeDeadlineSeconds, or make the work faster";
     SysctlForbidden(recorded: String) as EndedByNode [InTemplate]: "{this} was ended by its node (SysctlForbidden): {recorded}",

@@ -95,6 +95,10 @@ fn of_event(inquiry: &Inquiry, pod: &Pod, Event { reason, message, .. }: Event) 
     let problem = match (&*reason, recorded::lacking(&message, pod)) {
         ("FailedMount", Some(lacking)) => return lack(inquiry, pod, lacking),
         ("FailedMount", None) => MountFailed(message.clone()).of(pod).keyed(volume),
+        ("Evicted", _) => {
+            let pressure = inquiry.find("", &pod.spec.node_name).and_then(|node| nodes::outage(inquiry, &node));
+            return pressure.or(Some(RejectedByNode(pod.node(), message).of(pod).involving(pod.node())));
+        }
         ("FailedAttachVolume", _) => AttachFailed(message.clone()).of(pod).keyed(volume),
         _ if pod.status.conditions.if_true("PodReadyToStartContainers").is_some() => return None,
         ("FailedCreatePodSandBox" | "NetworkNotReady", _) => {
