@@ -15,6 +15,9 @@ use std::{env, fs};
 use flate2::Compression;
 use flate2::write::DeflateEncoder;
 
+/// The versions whose descriptions are read. The first wins, and the others describe what it has dropped.
+const VERSIONS: [&str; 2] = ["v1_37", "v1_36"];
+
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo::rerun-if-changed=build.rs");
     // A new version of the API brings new facts too, so this is enough to notice it; Cargo.lock changes far more often.
@@ -22,7 +25,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let out = PathBuf::from(env::var("OUT_DIR")?);
     fs::write(out.join("facts.txt"), join_facts(Path::new("facts"))?)?;
     let descriptions = match k8s_openapi_source() {
-        Ok(source) => read_descriptions(&source.join("v1_36"))?,
+        Ok(source) => read_descriptions(&source)?,
         Err(problem) => {
             println!("cargo::warning=no API descriptions will be served: {problem}");
             String::new()
@@ -76,9 +79,9 @@ fn k8s_openapi_source() -> Result<PathBuf, Box<dyn Error>> {
 }
 
 /// One line for each described type and field: `name<TAB>field or nothing<TAB>text`, escaped as in Rust source.
-fn read_descriptions(folder: &Path) -> Result<String, Box<dyn Error>> {
+fn read_descriptions(source: &Path) -> Result<String, Box<dyn Error>> {
     let mut found = BTreeMap::new();
-    let mut folders = vec![folder.to_owned()];
+    let mut folders = Vec::from(VERSIONS.map(|version| source.join(version)));
     while let Some(folder) = folders.pop() {
         for entry in fs::read_dir(folder)? {
             let path = entry?.path();

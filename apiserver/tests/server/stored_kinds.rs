@@ -63,3 +63,21 @@ async fn flow_control_and_devices_are_defaulted_and_validated() {
         assert_eq!(rejection["details"]["causes"][0]["field"], field, "{rejection}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_disabled_field_is_not_stored_and_not_stripped() {
+    const NODES: &str = "/api/v1/nodes";
+    let (cluster, mut client) = Cluster::with_admin().await;
+    let spec = json!({"podPreemptionPolicy": {"disableResizePreemption": ["a"]}});
+    let node =
+        |name| json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": name, "uid": name}, "spec": spec});
+    let created = client.create(&format!("{NODES}?fieldValidation=Strict"), node("new")).await;
+    let (_, patched) = client.json(Method::PATCH, &format!("{NODES}/new"), json!({"spec": spec})).await;
+    assert_eq!((created["spec"].get("podPreemptionPolicy"), &patched), (None, &created));
+
+    // A later release has stored this one.
+    cluster.plant("/registry/minions/later", &node("later"));
+    let label = json!({"metadata": {"labels": {"a": "b"}}});
+    let (code, labelled) = client.json(Method::PATCH, &format!("{NODES}/later"), label).await;
+    assert_eq!((code, &labelled["spec"]), (200, &spec), "{labelled}");
+}

@@ -1,15 +1,9 @@
 //! Gathers the facts of Kubernetes' API types from Go sources into the tables beside this file.
 //!
 //! The tables hold what a schema needs and no prose: field names, types, protobuf numbers, list types and keys,
-//! patch strategies, enum values. They are checked in; run this again when the served version changes:
-//!
-//! ```text
-//! cargo run -p keelson-objects --example gather-facts -- SOURCES proto/objects/facts
-//! ```
-//!
-//! SOURCES holds checkouts of the repositories `api`, `apimachinery`, `apiextensions-apiserver`, `kube-aggregator` and
-//! `metrics` of github.com/kubernetes at the tag wanted (v0.36.2 for the tables at hand).
-//! The format of a table is described in `README.md` beside this file.
+//! patch strategies, enum values. CONTRIBUTING.md says how to run this, and `README.md` beside this file has the format.
+
+mod merge;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
@@ -19,14 +13,11 @@ use std::{env, fs};
 
 use regex::Regex;
 
-/// One Go package to read: folder, OpenAPI package, API group, version.
+/// The Go packages that are served, and those that their types refer to: folder, API group and version.
 const PACKAGES: &[(&str, &str, &str)] = &[
     ("api/admission/v1", "admission.k8s.io", "v1"),
     ("api/admissionregistration/v1", "admissionregistration.k8s.io", "v1"),
-    ("api/admissionregistration/v1alpha1", "admissionregistration.k8s.io", "v1alpha1"),
-    ("api/admissionregistration/v1beta1", "admissionregistration.k8s.io", "v1beta1"),
     ("api/apidiscovery/v2", "apidiscovery.k8s.io", "v2"),
-    ("api/apiserverinternal/v1alpha1", "internal.apiserver.k8s.io", "v1alpha1"),
     ("api/apps/v1", "apps", "v1"),
     ("api/authentication/v1", "authentication.k8s.io", "v1"),
     ("api/authorization/v1", "authorization.k8s.io", "v1"),
@@ -34,31 +25,23 @@ const PACKAGES: &[(&str, &str, &str)] = &[
     ("api/autoscaling/v2", "autoscaling", "v2"),
     ("api/batch/v1", "batch", "v1"),
     ("api/certificates/v1", "certificates.k8s.io", "v1"),
-    ("api/certificates/v1alpha1", "certificates.k8s.io", "v1alpha1"),
-    ("api/certificates/v1beta1", "certificates.k8s.io", "v1beta1"),
     ("api/coordination/v1", "coordination.k8s.io", "v1"),
-    ("api/coordination/v1alpha2", "coordination.k8s.io", "v1alpha2"),
-    ("api/coordination/v1beta1", "coordination.k8s.io", "v1beta1"),
     ("api/core/v1", "", "v1"),
     ("api/discovery/v1", "discovery.k8s.io", "v1"),
     ("api/events/v1", "events.k8s.io", "v1"),
     ("api/flowcontrol/v1", "flowcontrol.apiserver.k8s.io", "v1"),
     ("api/networking/v1", "networking.k8s.io", "v1"),
-    ("api/networking/v1beta1", "networking.k8s.io", "v1beta1"),
     ("api/node/v1", "node.k8s.io", "v1"),
     ("api/policy/v1", "policy", "v1"),
     ("api/rbac/v1", "rbac.authorization.k8s.io", "v1"),
     ("api/resource/v1", "resource.k8s.io", "v1"),
-    ("api/resource/v1alpha3", "resource.k8s.io", "v1alpha3"),
-    ("api/resource/v1beta1", "resource.k8s.io", "v1beta1"),
-    ("api/resource/v1beta2", "resource.k8s.io", "v1beta2"),
     ("api/scheduling/v1", "scheduling.k8s.io", "v1"),
-    ("api/scheduling/v1alpha2", "scheduling.k8s.io", "v1alpha2"),
+    ("api/scheduling/v1alpha3", "scheduling.k8s.io", "v1alpha3"),
     ("api/storage/v1", "storage.k8s.io", "v1"),
-    ("api/storage/v1beta1", "storage.k8s.io", "v1beta1"),
-    ("api/storagemigration/v1beta1", "storagemigration.k8s.io", "v1beta1"),
+    ("api/storagemigration/v1", "storagemigration.k8s.io", "v1"),
     ("apiextensions-apiserver/pkg/apis/apiextensions/v1", "apiextensions.k8s.io", "v1"),
     ("apimachinery/pkg/apis/meta/v1", "meta.k8s.io", "v1"),
+    ("metrics/pkg/apis/metrics/v1", "metrics.k8s.io", "v1"),
     ("metrics/pkg/apis/metrics/v1beta1", "metrics.k8s.io", "v1beta1"),
     ("kube-aggregator/pkg/apis/apiregistration/v1", "apiregistration.k8s.io", "v1"),
 ];
@@ -91,9 +74,27 @@ fn main() -> Result<(), Box<dyn Error>> {
     let [_, sources, target] = arguments.as_slice() else {
         return Err("usage: gather-facts SOURCES TARGET".into());
     };
+    let disabled_path = Path::new(target).join("disabled.table");
+    let mut disabled = fs::read_to_string(&disabled_path)?;
+    let mut files = Vec::new();
     for (folder, group, version) in PACKAGES {
-        let table = Package::read(Path::new(sources), folder)?.table(group, version)?;
-        fs::write(Path::new(target).join(format!("{}.txt", short_key(folder))), table)?;
+        let key = short_key(folder);
+        let package = Package::read(Path::new(sources), folder).map_err(|error| format!("{folder}: {error}"))?;
+        let path = Path::new(target).join(format!("{key}.txt"));
+        let before = if path.exists() { fs::read_to_string(&path)? } else { String::new() };
+        let merged = merge::merge(&before, &package.table(group, version)?);
+        for change in merged.changes {
+            println!("{key}: {change}");
+        }
+        for field in merged.new_fields {
+            writeln!(disabled, "{key}/{field}")?;
+        }
+        files.push((path, merged.table));
+    }
+    // Nothing is written before all is read: a second run would not know which fields are new.
+    fs::write(disabled_path, disabled)?;
+    for (path, table) in files {
+        fs::write(path, table)?;
     }
     Ok(())
 }

@@ -269,6 +269,16 @@ pub(super) fn default_status(kind: &Kind, object: &mut Value) {
     kind.strategy.default(object);
 }
 
+/// Drops the fields that this release knows and does not store, and returns a warning for each.
+pub(super) fn drop_disabled(kind: &Kind, object: &mut Value, old: Option<&Value>) -> Vec<String> {
+    let paths = Expected::of(kind).schema().map(|schema| schema::drop_disabled(object, old, schema));
+    paths
+        .into_iter()
+        .flatten()
+        .map(|path| format!("{path}: Keelson does not support this field, and has dropped it"))
+        .collect()
+}
+
 /// Whether storing `object` would change nothing.
 pub(super) fn is_unchanged(kind: &Kind, object: &Value, old: &Value) -> bool {
     Expected::of(kind).schema().map_or_else(|| equal(object, old), |schema| schema::identical(object, old, schema))

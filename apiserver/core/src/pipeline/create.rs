@@ -97,6 +97,7 @@ impl Pipeline {
         if drops_status {
             object.remove_field("status");
         }
+        warnings.extend(codec::drop_disabled(kind, &mut object, None));
         let context = self.context(request, &cluster, &now);
         kind.strategy.prepare_for_create(&context, &mut object);
         validation::of_new(&context, &object)?;

@@ -213,6 +213,7 @@ impl Pipeline {
         // Webhooks cannot change it either.
         metadata::fill_namespace(object, request)?;
         metadata::keep_from_old(object, old);
+        warnings.extend(codec::drop_disabled(kind, object, Some(old)));
         let is_status = matches!(style, Style::Status);
         let before = &*if is_status { Cow::Borrowed(old) } else { codec::comparable(kind, object, old) };
         match style {

@@ -118,7 +118,7 @@ impl Builder {
         for index in 0..self.definitions.types.len() {
             self.index_properties(index)?;
         }
-        mark_defaults(&mut self.definitions);
+        mark_types(&mut self.definitions);
         self.definitions.pool.shrink_to_fit();
         self.definitions.nodes.shrink_to_fit();
         self.definitions.fields.shrink_to_fit();
@@ -161,34 +161,32 @@ fn span(start: usize, end: usize) -> Result<Span, BuildError> {
     Ok(Span { start: start_row, length })
 }
 
-/// Marks each type below which some default applies, until nothing changes: types refer to each other in circles.
-fn mark_defaults(definitions: &mut Definitions) {
-    loop {
-        let marked: Vec<bool> = definitions.types.iter().map(|of| has_defaults(definitions, of)).collect();
-        let changed = definitions.types.iter().zip(&marked).any(|(of, marked)| of.defaults_below != *marked);
-        for (of, marked) in definitions.types.iter_mut().zip(marked) {
-            of.defaults_below = marked;
-        }
-        if !changed {
-            return;
+/// Marks each type below which a default applies or a field is disabled, until nothing changes: types refer to each other in circles.
+fn mark_types(definitions: &mut Definitions) {
+    let mut changed = true;
+    while std::mem::take(&mut changed) {
+        for index in 0..definitions.types.len() {
+            let of = &definitions.types[index];
+            let defaults = has_below(definitions, of, |field| field.default != 0, |of| of.defaults_below);
+            let disabled =
+                has_below(definitions, of, |field| field.flags.has(FieldFlags::DISABLED), |of| of.disabled_below);
+            let of = &mut definitions.types[index];
+            changed |= (of.defaults_below, of.disabled_below) != (defaults, disabled);
+            (of.defaults_below, of.disabled_below) = (defaults, disabled);
         }
     }
 }
 
-fn has_defaults(definitions: &Definitions, of: &Type) -> bool {
-    let below = |mut node: NodeId| {
-        loop {
-            let row = definitions.node(node);
-            match row.shape {
-                Shape::List | Shape::Map => node = NodeId(row.inner),
-                Shape::Object => return definitions.type_of(TypeId(row.inner)).defaults_below,
-                _ => return false,
-            }
-        }
-    };
+fn has_below(
+    definitions: &Definitions,
+    of: &Type,
+    is_sought: fn(&Field) -> bool,
+    is_marked: fn(&Type) -> bool,
+) -> bool {
+    let below = |node: NodeId| definitions.innermost_type(node).is_some_and(is_marked);
     of.additional.is_some_and(below)
         || definitions.properties[of.properties.range()].iter().any(|property| {
             let field = definitions.field(property.field);
-            field.default != 0 || below(field.node)
+            is_sought(field) || below(field.node)
         })
 }

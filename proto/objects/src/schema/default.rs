@@ -28,12 +28,7 @@ fn set_below(definitions: &Definitions, id: NodeId, value: &mut Value) {
 }
 
 fn has_below(definitions: &Definitions, id: NodeId) -> bool {
-    let node = definitions.node(id);
-    match node.shape {
-        Shape::Object => definitions.type_of(TypeId(node.inner)).defaults_below,
-        Shape::Map | Shape::List => has_below(definitions, NodeId(node.inner)),
-        _ => false,
-    }
+    definitions.innermost_type(id).is_some_and(|of| of.defaults_below)
 }
 
 fn set_object(definitions: &Definitions, id: TypeId, map: &mut Map<String, Value>) {

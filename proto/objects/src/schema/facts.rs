@@ -28,12 +28,13 @@ const SPECIAL: &[(&str, Shape)] = &[
     ("JSONSchemaPropsOrStringArray", Shape::PropsOrStringArray),
 ];
 
-/// Builds definitions from the joined tables of types and the table of defaults.
-pub(super) fn read(types: &str, defaults: &str) -> Result<Definitions, BuildError> {
+/// Builds definitions from the joined tables of types, the table of defaults and that of disabled fields.
+pub(super) fn read(types: &str, defaults: &str, disabled: &str) -> Result<Definitions, BuildError> {
     let mut reader = Reader::default();
     reader.declare(types)?;
     reader.fill(types)?;
     reader.apply_defaults(defaults)?;
+    reader.disable(disabled)?;
     reader.builder.finish()
 }
 
@@ -265,10 +266,7 @@ impl Reader {
                 return Err(problem(line, "a default needs a type, a field and a value"));
             };
             let value: Value = serde_json::from_str(value).map_err(|error| problem(line, &error.to_string()))?;
-            let full = of
-                .split_once('/')
-                .and_then(|(key, name)| Some(format!("{}.{name}", self.packages.get(key)?)))
-                .ok_or_else(|| problem(line, "unknown type"))?;
+            let full = self.full_name(line, of)?;
             let when = match condition {
                 "" => When::Absent,
                 "-no-other" => When::NoOther(*self.structs.get(of).ok_or_else(|| problem(line, "unknown type"))?),
@@ -286,6 +284,23 @@ impl Reader {
             }
         }
         Ok(())
+    }
+
+    /// Rows of the table of disabled fields: `TYPE FIELD`.
+    fn disable(&mut self, text: &str) -> Result<(), BuildError> {
+        for (line, row) in rows(text) {
+            let (of, name) = row.split_once(' ').unwrap_or((row, ""));
+            let full = self.full_name(line, of)?;
+            let field = self.builder.field_mut(&full, name).ok_or_else(|| problem(line, "unknown field"))?;
+            field.flags = field.flags.with(FieldFlags::DISABLED);
+        }
+        Ok(())
+    }
+
+    /// Returns `io.k8s.api.core.v1.Pod` for `core.v1/Pod`.
+    fn full_name(&self, line: usize, of: &str) -> Result<String, BuildError> {
+        let full = of.split_once('/').and_then(|(key, name)| Some(format!("{}.{name}", self.packages.get(key)?)));
+        full.ok_or_else(|| problem(line, "unknown type"))
     }
 
     fn condition(&mut self, line: usize, text: &str) -> Result<When, BuildError> {

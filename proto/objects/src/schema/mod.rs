@@ -1,6 +1,6 @@
 //! Structural schemas: what every kind, built in or custom, looks like, held once and read by all.
 //!
-//! [`builtin`] is the schema of Kubernetes v1.36's own kinds, read from the fact tables in `facts/`. Decoding
+//! [`builtin`] is the schema of Kubernetes' own kinds, read from the fact tables in `facts/`. Decoding
 //! (type errors, unknown fields, pruning), static defaults, strategic merge, the protobuf transcoder and the
 //! published OpenAPI all walk it through the cheap handle [`SchemaRef`].
 //!
@@ -11,6 +11,7 @@ mod builder;
 mod bytes;
 mod decode;
 mod default;
+mod disabled;
 mod equality;
 mod facts;
 mod go;
@@ -26,6 +27,8 @@ pub use self::builder::BuildError;
 pub use self::bytes::{canonical_bytes, is_canonical_base64};
 pub use self::decode::{DecodeError, FieldValidation, decode, decode_with};
 pub use self::default::default;
+#[doc(hidden)]
+pub use self::disabled::drop_disabled;
 pub use self::equality::{equivalent, identical, respell};
 pub use self::model::{Definitions, ListType, PatchStrategy, Shape};
 pub(crate) use self::model::{Field, FieldFlags, NodeId, TypeId};
@@ -40,8 +43,12 @@ pub use keelson_formats::yaml::parse_yaml;
 /// The schemas of all built-in kinds. Read from the fact tables on first use (a few milliseconds), then shared.
 pub fn builtin() -> &'static Definitions {
     static BUILTIN: LazyLock<Definitions> = LazyLock::new(|| {
-        facts::read(include_str!(concat!(env!("OUT_DIR"), "/facts.txt")), include_str!("../../facts/defaults.table"))
-            .expect("the checked-in fact tables are well-formed; a unit test reads them")
+        facts::read(
+            include_str!(concat!(env!("OUT_DIR"), "/facts.txt")),
+            include_str!("../../facts/defaults.table"),
+            include_str!("../../facts/disabled.table"),
+        )
+        .expect("the checked-in fact tables are well-formed; a unit test reads them")
     });
     &BUILTIN
 }

@@ -123,6 +123,8 @@ impl FieldFlags {
     pub const NULLABLE: FieldFlags = FieldFlags(1 << 11);
     /// The default is Go's or an admission rule's and not written in the published OpenAPI.
     pub const HIDDEN_DEFAULT: FieldFlags = FieldFlags(1 << 12);
+    /// The field stands in `facts/disabled.table`.
+    pub const DISABLED: FieldFlags = FieldFlags(1 << 13);
 
     pub fn has(self, other: FieldFlags) -> bool {
         self.0 & other.0 == other.0
@@ -174,6 +176,8 @@ pub(crate) struct Type {
     pub additional: Option<NodeId>,
     /// Some property's default applies somewhere below; a walk for defaults can skip a type without.
     pub defaults_below: bool,
+    /// Some property here or below is disabled.
+    pub disabled_below: bool,
     /// Has a protobuf form: every field a number.
     pub has_protobuf: bool,
 }
@@ -229,6 +233,16 @@ impl Definitions {
 
     pub(crate) fn type_of(&self, id: TypeId) -> &Type {
         &self.types[id.0 as usize]
+    }
+
+    /// Returns the type of an object, or of the objects in a list or a map.
+    pub(crate) fn innermost_type(&self, id: NodeId) -> Option<&Type> {
+        let node = self.node(id);
+        match node.shape {
+            Shape::Object => Some(self.type_of(TypeId(node.inner))),
+            Shape::Map | Shape::List => self.innermost_type(NodeId(node.inner)),
+            _ => None,
+        }
     }
 
     pub(crate) fn fields_of(&self, id: TypeId) -> &[Field] {
