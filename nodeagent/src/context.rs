@@ -1,5 +1,6 @@
 //! What every part of the agent works with: the cluster, the runtime, and the node's own facts.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
@@ -22,6 +23,7 @@ use crate::policy_gate::PolicyGate;
 use crate::probes::tally::Tally;
 use crate::retry::rejections::Rejections;
 use crate::runtime::Runtime;
+use crate::volumes::certificates::Certificates;
 use crate::volumes::directories::Directories;
 use crate::volumes::provision::Provision;
 use crate::volumes::tokens::Tokens;
@@ -35,6 +37,8 @@ pub struct Context {
     pub(crate) late_rejections: Arc<Mutex<Rejections>>,
     pub(crate) lease_gate: Arc<LeaseGate>,
     pub(crate) provision: Arc<Provision>,
+    /// The certificates of pods, by UID.
+    pub(crate) certificates: Arc<Mutex<HashMap<String, Arc<Certificates>>>>,
     /// The node's last disk pressure was for want of inodes.
     pub(crate) lacks_inodes: Arc<AtomicBool>,
     /// Every new pod gets a pause container.
@@ -80,6 +84,7 @@ impl Context {
             late_rejections: Arc::default(),
             lease_gate: Arc::default(),
             provision: Arc::default(),
+            certificates: Arc::default(),
             lacks_inodes: Arc::default(),
             pause_containers: false,
             nodes: None,

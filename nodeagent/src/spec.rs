@@ -2,7 +2,10 @@
 
 use std::borrow::Cow;
 
-use k8s_openapi::api::core::v1::{Container, ContainerRestartRule, EphemeralContainer, Pod, PodSpec};
+use k8s_openapi::api::core::v1::{
+    Container, ContainerRestartRule, EphemeralContainer, Pod, PodExtendedResourceClaimStatus, PodSpec, Volume,
+    VolumeProjection,
+};
 
 /// What a container of the spec is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -99,6 +102,11 @@ pub fn changed_images(before: &Pod, now: &Pod) -> Vec<String> {
         })
         .map(|(container, _)| container.name.clone())
         .collect()
+}
+
+/// Returns the sources of a projected volume, and none for any other volume.
+pub(crate) fn projections(volume: &Volume) -> &[VolumeProjection] {
+    volume.projected.as_ref().and_then(|projected| projected.sources.as_deref()).unwrap_or_default()
 }
 
 pub fn restart_policy(pod: &Pod) -> &str {
@@ -210,4 +218,14 @@ pub fn has_ended(pod: &Pod) -> bool {
 /// The API server has marked the pod for deletion.
 pub fn is_deleted(pod: &Pod) -> bool {
     pod.metadata.deletion_timestamp.is_some()
+}
+
+/// Returns the ResourceClaim that the scheduler has created for the pod's extended resources (KEP-5004).
+pub(crate) fn extended_claim(pod: &Pod) -> Option<&PodExtendedResourceClaimStatus> {
+    pod.status.as_ref()?.extended_resource_claim_status.as_ref()
+}
+
+/// Returns true if the pod gets this extended resource from a DRA driver, and so not from the node's allocatable resources.
+pub(crate) fn is_claimed(pod: &Pod, resource: &str) -> bool {
+    extended_claim(pod).is_some_and(|claim| claim.request_mappings.iter().any(|one| one.resource_name == resource))
 }

@@ -6,21 +6,22 @@ use super::configuration::Configuration;
 use super::{
     always_deny::AlwaysDeny, always_pull_images::AlwaysPullImages, certificate_approval::CertificateApproval,
     certificate_signing::CertificateSigning, certificate_subject_restriction::CertificateSubjectRestriction,
-    default_ingress_class::DefaultIngressClass, default_storage_class::DefaultStorageClass,
-    default_toleration_seconds::DefaultTolerationSeconds, deny_service_external_ips::DenyServiceExternalIps,
-    event_rate_limit::EventRateLimit, extended_resource_toleration::ExtendedResourceToleration,
-    hard_anti_affinity::LimitPodHardAntiAffinityTopology, image_policy_webhook::ImagePolicyWebhook,
-    limit_ranger::LimitRanger, mutating_admission_policy::MutatingAdmissionPolicy,
-    mutating_admission_webhook::MutatingAdmissionWebhook, namespace_auto_provision::NamespaceAutoProvision,
-    namespace_exists::NamespaceExists, namespace_lifecycle::NamespaceLifecycle, node_restriction::NodeRestriction,
+    cluster_trust_bundle_attest::ClusterTrustBundleAttest, default_ingress_class::DefaultIngressClass,
+    default_storage_class::DefaultStorageClass, default_toleration_seconds::DefaultTolerationSeconds,
+    deny_service_external_ips::DenyServiceExternalIps, event_rate_limit::EventRateLimit,
+    extended_resource_toleration::ExtendedResourceToleration, hard_anti_affinity::LimitPodHardAntiAffinityTopology,
+    image_policy_webhook::ImagePolicyWebhook, limit_ranger::LimitRanger,
+    mutating_admission_policy::MutatingAdmissionPolicy, mutating_admission_webhook::MutatingAdmissionWebhook,
+    namespace_auto_provision::NamespaceAutoProvision, namespace_exists::NamespaceExists,
+    namespace_lifecycle::NamespaceLifecycle, node_restriction::NodeRestriction,
     owner_references::OwnerReferencesPermissionEnforcement,
-    persistent_volume_claim_resize::PersistentVolumeClaimResize, pod_node_selector::PodNodeSelector,
-    pod_security::PodSecurity, pod_toleration_restriction::PodTolerationRestriction,
-    pod_topology_labels::PodTopologyLabels, priority::Priority, resource_quota::ResourceQuota,
-    role_escalation::RoleEscalation, runtime_class::RuntimeClass, service_account::ServiceAccount,
-    storage_object_in_use_protection::StorageObjectInUseProtection, taint_nodes_by_condition::TaintNodesByCondition,
-    undeleted_claim::UndeletedClaim, validating_admission_policy::ValidatingAdmissionPolicy,
-    validating_admission_webhook::ValidatingAdmissionWebhook,
+    persistent_volume_claim_resize::PersistentVolumeClaimResize, pod_certificate_signing::PodCertificateSigning,
+    pod_node_selector::PodNodeSelector, pod_security::PodSecurity,
+    pod_toleration_restriction::PodTolerationRestriction, pod_topology_labels::PodTopologyLabels, priority::Priority,
+    resource_quota::ResourceQuota, role_escalation::RoleEscalation, runtime_class::RuntimeClass,
+    service_account::ServiceAccount, storage_object_in_use_protection::StorageObjectInUseProtection,
+    taint_nodes_by_condition::TaintNodesByCondition, undeleted_claim::UndeletedClaim,
+    validating_admission_policy::ValidatingAdmissionPolicy, validating_admission_webhook::ValidatingAdmissionWebhook,
 };
 use crate::pipeline::Plugin;
 
@@ -68,6 +69,8 @@ pub(super) const PLUGINS: &[(&str, Runs, Build)] = &[
     ("RuntimeClass", ByDefault, Plain(|| Arc::new(RuntimeClass))),
     ("CertificateApproval", ByDefault, Plain(|| Arc::new(CertificateApproval))),
     ("CertificateSigning", ByDefault, Plain(|| Arc::new(CertificateSigning))),
+    ("ClusterTrustBundleAttest", ByDefault, Plain(|| Arc::new(ClusterTrustBundleAttest))),
+    ("PodCertificateSigning", Always, Plain(|| Arc::new(PodCertificateSigning))),
     ("CertificateSubjectRestriction", ByDefault, Plain(|| Arc::new(CertificateSubjectRestriction))),
     ("DefaultIngressClass", ByDefault, Plain(|| Arc::new(DefaultIngressClass))),
     ("DenyServiceExternalIPs", IfEnabled, Plain(|| Arc::new(DenyServiceExternalIps))),
@@ -83,9 +86,8 @@ pub(super) const PLUGINS: &[(&str, Runs, Build)] = &[
 
 /// Upstream's plugins that do nothing, or that belong to features which this server lacks. Flags may name them, so that a
 /// command line written for kube-apiserver works.
-pub(super) const WITHOUT_EFFECT: [&str; 7] = [
+pub(super) const WITHOUT_EFFECT: [&str; 6] = [
     "AlwaysAdmit",
-    "ClusterTrustBundleAttest",
     "JobValidation",
     "NodeDeclaredFeatureValidator",
     "PodGroupProtection",

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use crate::certificates::{GROUP, RESOURCE, SigningRequest, condition, expiry};
 use crate::fields::{Fields, FieldsMut, same};
 use crate::registry::{Cell, Column, Context, Kind, Strategy, Subresource, Variant, Verb};
+use crate::signers;
 use crate::tables::{cells, human_duration};
 use crate::validation::{Errors, Path, names};
 
@@ -38,8 +39,6 @@ const USAGES: &[&str] = &[
 ];
 /// Conditions that stay once they are there. Only the subresource `approval` sets the first two.
 const VERDICTS: [&str; 3] = ["Approved", "Denied", "Failed"];
-/// A domain, a slash, and a namespace with a name.
-const MAX_SIGNER_LENGTH: usize = 571;
 
 pub fn kind() -> Kind {
     let duration = |request: &Value, _| {
@@ -109,7 +108,16 @@ impl Strategy for RequestStrategy {
                 errors.duplicate(&usages.index(index), usage);
             }
         }
-        signer_name(spec.text("signerName"), &path.child("signerName"), &mut errors);
+        match spec.text("signerName") {
+            name @ "kubernetes.io/legacy-unknown" => {
+                errors.invalid(
+                    &path.child("signerName"),
+                    name,
+                    "the legacy signerName is not allowed via this API version",
+                );
+            }
+            name => signers::validate_name(name, &path.child("signerName"), &mut errors),
+        }
         if let Some(seconds) = spec.int("expirationSeconds").filter(|seconds| *seconds < 600) {
             let why = "may not specify a duration less than 600 seconds (10 minutes)";
             errors.invalid(&path.child("expirationSeconds"), seconds, why);
@@ -181,31 +189,4 @@ fn validate_conditions(request: &Value, old: &Value, fixed: &[&str]) -> Errors {
         errors.forbidden(&path, format!("updates may not {change} a condition of type {name:?}"));
     }
     errors
-}
-
-fn signer_name(name: &str, path: &Path, errors: &mut Errors) {
-    match name.split('/').collect::<Vec<_>>()[..] {
-        [""] => errors.required(path, ""),
-        _ if name.len() > MAX_SIGNER_LENGTH => errors.too_long(path, MAX_SIGNER_LENGTH),
-        ["kubernetes.io", "legacy-unknown"] => {
-            errors.invalid(path, name, "the legacy signerName is not allowed via this API version")
-        }
-        [domain, rest] => {
-            let validated = |part: &str, rule: fn(&str) -> Vec<String>| {
-                let of_label =
-                    |label| rule(label).into_iter().map(move |why| format!("validating label {label:?}: {why}"));
-                part.split('.').flat_map(of_label).collect()
-            };
-            errors.messages(path, domain, validated(domain, names::dns1123_label));
-            if !domain.contains('.') {
-                errors.invalid(path, domain, "should be a domain with at least two segments separated by dots");
-            }
-            errors.messages(path, rest, validated(rest, names::dns1123_subdomain));
-        }
-        _ => errors.invalid(
-            path,
-            name,
-            "must be a fully qualified domain and path of the form 'example.com/signer-name'",
-        ),
-    }
 }

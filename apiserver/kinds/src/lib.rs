@@ -12,6 +12,7 @@ mod binding;
 mod certificate_signing_request;
 mod cluster_role;
 mod cluster_role_binding;
+mod cluster_trust_bundle;
 mod component_status;
 mod config_map;
 mod controller_revision;
@@ -45,6 +46,7 @@ mod node;
 mod persistent_volume;
 mod persistent_volume_claim;
 pub mod pod;
+mod pod_certificate_request;
 mod pod_disruption_budget;
 mod pod_template;
 mod policy_checks;
@@ -64,6 +66,7 @@ mod secret;
 pub mod service;
 mod service_account;
 mod service_cidr;
+mod signers;
 mod stateful_set;
 mod storage_class;
 mod validating_admission_policy;
@@ -91,6 +94,7 @@ pub fn all() -> Vec<Kind> {
         certificate_signing_request::kind(),
         cluster_role::kind(),
         cluster_role_binding::kind(),
+        cluster_trust_bundle::kind(),
         component_status::kind(),
         config_map::kind(),
         controller_revision::kind(),
@@ -124,6 +128,7 @@ pub fn all() -> Vec<Kind> {
         persistent_volume::kind(),
         persistent_volume_claim::kind(),
         pod::kind(),
+        pod_certificate_request::kind(),
         pod_disruption_budget::kind(),
         pod_template::kind(),
         priority_class::kind(),

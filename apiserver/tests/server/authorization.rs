@@ -3,4 +3,5 @@
 mod impersonation;
 mod modes;
 mod nodes;
+mod signers;
 pub mod support;

@@ -1,8 +1,11 @@
 //! The conditions of a status: one for each type, which remembers since when it says what it says.
 
+use std::collections::HashSet;
+
 use serde_json::Value;
 
 use crate::fields::{Fields, FieldsMut};
+use crate::{Errors, Path, meta};
 
 pub fn condition<'a>(object: &'a Value, kind: &str) -> Option<&'a Value> {
     object.sub("status").items("conditions").iter().find(|condition| condition.text("type") == kind)
@@ -32,6 +35,39 @@ pub fn set(status: &mut Value, mut condition: Value, now: &str) {
         None => conditions.push(condition),
     }
     status.put("conditions", conditions);
+}
+
+/// Validates a list of `metav1.Condition`.
+#[doc(hidden)]
+pub fn validate(conditions: &[Value], path: &Path, errors: &mut Errors) {
+    let mut types = HashSet::new();
+    for (index, condition) in conditions.iter().enumerate() {
+        let (name, reason, path) = (condition.text("type"), condition.text("reason"), path.index(index));
+        if !types.insert(name) {
+            errors.duplicate(&path.child("type"), name);
+        }
+        meta::label_name(name, &path.child("type"), errors);
+        errors.one_of(&path.child("status"), condition.text("status"), &["False", "True", "Unknown"]);
+        errors.non_negative(&path.child("observedGeneration"), condition.int("observedGeneration"));
+        for field in ["lastTransitionTime", "reason"].into_iter().filter(|field| condition.text(field).is_empty()) {
+            errors.required(&path.child(field), "");
+        }
+        if reason.starts_with(|first: char| !first.is_ascii_alphabetic())
+            || reason.ends_with([',', ':'])
+            || reason.contains(|letter: char| !letter.is_ascii_alphanumeric() && !"_,:".contains(letter))
+        {
+            errors.invalid(
+                &path.child("reason"),
+                reason,
+                "a condition reason must match [A-Za-z]([A-Za-z0-9_,:]*[A-Za-z0-9_])?",
+            );
+        }
+        for (field, limit) in [("reason", 1 << 10), ("message", 32 << 10)] {
+            if condition.text(field).len() > limit {
+                errors.too_long(&path.child(field), limit);
+            }
+        }
+    }
 }
 
 #[cfg(test)]

@@ -1,21 +1,23 @@
-//! The ConfigMaps, Secrets and claims that pods of this node use, and the messages about their changes.
+//! The ConfigMaps, Secrets, claims and ClusterTrustBundles that pods of this node use, and the messages about their changes.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Pod, Secret};
+use k8s_openapi::api::core::v1::{ClusterTrustBundleProjection, ConfigMap, PersistentVolumeClaim, Pod, Secret};
 use keelson_client::informer::Informer;
+use keelson_client::newer::ClusterTrustBundle;
 use keelson_client::{Object, ObjectKey};
 use tokio::task::JoinHandle;
 
 use super::link::Link;
 use super::message::Message;
+use crate::environment::ConfigError;
 use crate::environment::variables::Sources;
 use crate::object_watches::Informers;
 pub use crate::object_watches::References;
 use crate::redaction::Redaction;
 use crate::spec;
-use crate::volumes::claimed;
+use crate::volumes::{claimed, trust_bundles};
 
 /// What one pod reads; its watches end with the last pod that needs them.
 pub struct PodReferences {
@@ -23,7 +25,9 @@ pub struct PodReferences {
     config_maps: Informers<ConfigMap>,
     secrets: Informers<Secret>,
     claims: Informers<PersistentVolumeClaim>,
+    trust_bundles: Option<Arc<Informer<ClusterTrustBundle>>>,
     listeners: Vec<JoinHandle<()>>,
+    pub(super) link: Link,
 }
 
 impl Drop for PodReferences {
@@ -45,7 +49,9 @@ impl References {
         let mut listeners = Vec::from_iter(config_maps.values().map(|informer| listen(informer, link)));
         listeners.extend(secrets.values().map(|informer| listen(informer, link)));
         listeners.extend(claims.values().map(|informer| listen(informer, link)));
-        PodReferences { namespace, config_maps, secrets, claims, listeners }
+        let trust_bundles = named.has_trust_bundles.then(|| self.trust_bundles());
+        listeners.extend(trust_bundles.iter().map(|informer| listen(informer, link)));
+        PodReferences { namespace, config_maps, secrets, claims, trust_bundles, listeners, link: link.clone() }
     }
 }
 
@@ -81,6 +87,16 @@ impl PodReferences {
         for (name, informer) in &self.claims {
             informer.known(&key(name)).await;
         }
+        if let Some(informer) = &self.trust_bundles {
+            informer.synced().await;
+        }
+    }
+
+    pub(super) fn trust_anchors(&self, source: &ClusterTrustBundleProjection) -> Result<String, ConfigError> {
+        let informer = self.trust_bundles.as_ref().filter(|informer| informer.has_synced());
+        let informer =
+            informer.ok_or_else(|| ConfigError("ClusterTrustBundle informer has not yet synced".to_owned()))?;
+        trust_bundles::anchors(source, informer.store().values())
     }
 
     pub fn claim(&self, name: &str) -> Option<Arc<PersistentVolumeClaim>> {
@@ -113,7 +129,7 @@ impl Sources for PodReferences {
     }
 }
 
-/// Whether the pod needs any ConfigMap, Secret or claim.
+/// Whether the pod needs any ConfigMap, Secret, claim or ClusterTrustBundle.
 pub fn names_any(pod: &Pod) -> bool {
     Named::by(pod) != Named::default()
 }
@@ -124,6 +140,7 @@ struct Named {
     config_maps: BTreeSet<String>,
     secrets: BTreeSet<String>,
     claims: BTreeSet<String>,
+    has_trust_bundles: bool,
 }
 
 impl Named {
@@ -142,7 +159,8 @@ impl Named {
         for volume in spec::spec(pod).volumes.iter().flatten() {
             named.config_maps.extend(volume.config_map.iter().map(|source| source.name.clone()));
             named.secrets.extend(volume.secret.iter().filter_map(|source| source.secret_name.clone()));
-            for source in volume.projected.iter().flat_map(|projected| projected.sources.iter().flatten()) {
+            for source in spec::projections(volume) {
+                named.has_trust_bundles |= source.cluster_trust_bundle.is_some();
                 named.config_maps.extend(source.config_map.iter().map(|source| source.name.clone()));
                 named.secrets.extend(source.secret.iter().map(|source| source.name.clone()));
             }
@@ -180,6 +198,7 @@ mod tests {
             config_maps: names(&["c-from", "c-env", "c-vol", "c-proj"]),
             secrets: names(&["s-pull", "s-from", "s-env", "s-vol", "s-proj"]),
             claims: names(&["data", "p-scratch"]),
+            has_trust_bundles: false,
         };
         assert_eq!(Named::by(&pod), want);
     }

@@ -158,7 +158,7 @@ fn check(pod: &Pod) -> Result<(), String> {
     // The API server refuses the mirror of a pod with any of these.
     let names_others = spec.resource_claims.as_ref().is_some_and(|claims| !claims.is_empty())
         || spec.volumes.iter().flatten().any(|volume| {
-            let mut sources = volume.projected.iter().flat_map(|projected| projected.sources.iter().flatten());
+            let mut sources = spec::projections(volume).iter();
             volume.csi.is_some()
                 || volume.glusterfs.is_some()
                 || sources.any(|source| source.cluster_trust_bundle.is_some() || source.pod_certificate.is_some())

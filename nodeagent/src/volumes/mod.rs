@@ -5,6 +5,7 @@
 //! whenever its source does, by [`atomic_writer`].
 
 pub mod atomic_writer;
+pub(crate) mod certificates;
 pub mod claimed;
 pub mod directories;
 mod empty_dir;
@@ -20,6 +21,7 @@ pub(crate) mod standbys;
 pub mod sub_paths;
 mod tmpfs;
 pub mod tokens;
+pub(crate) mod trust_bundles;
 mod unmounting;
 
 use std::path::{Path, PathBuf};
@@ -101,11 +103,13 @@ pub fn empty_dirs(pod_directory: &Path) -> PathBuf {
     all(pod_directory).join(EMPTY_DIRS)
 }
 
-/// Returns true if the volume holds a Secret or a token. Such a volume gets a tmpfs, so that it never touches the disk.
+/// Returns true if the volume holds a Secret, a token or a key. Such a volume gets a tmpfs, so that it never touches the disk.
 fn in_memory(volume: &Volume) -> bool {
-    let mut projections = volume.projected.iter().flat_map(|projected| projected.sources.iter().flatten());
+    let mut projections = spec::projections(volume).iter();
     volume.secret.is_some()
-        || projections.any(|source| source.service_account_token.is_some() || source.secret.is_some())
+        || projections.any(|source| {
+            source.service_account_token.is_some() || source.secret.is_some() || source.pod_certificate.is_some()
+        })
 }
 
 /// Returns true if the container can write to a volume that outlives its pod and may lie on the node's own disk.

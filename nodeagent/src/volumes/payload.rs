@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use k8s_openapi::api::core::v1::{ConfigMap, DownwardAPIVolumeFile, KeyToPath, Pod, Secret, Volume, VolumeProjection};
+use k8s_openapi::api::core::v1::{ConfigMap, DownwardAPIVolumeFile, KeyToPath, Pod, Secret, Volume};
 
 use super::atomic_writer::{File, Payload};
 use crate::environment::fields::{self, Surroundings};
@@ -23,9 +23,7 @@ pub struct TokenRequest {
 
 /// The tokens that a pod's volumes ask for.
 pub fn token_requests(pod: &Pod) -> Vec<TokenRequest> {
-    let volumes = spec::spec(pod).volumes.iter().flatten();
-    let sources =
-        volumes.filter_map(|volume| volume.projected.as_ref()).flat_map(|projected| projected.sources.iter().flatten());
+    let sources = spec::spec(pod).volumes.iter().flatten().flat_map(spec::projections);
     let mut requests: Vec<TokenRequest> =
         sources.filter_map(|source| source.service_account_token.as_ref()).map(token_request).collect();
     requests.sort();
@@ -43,6 +41,9 @@ fn token_request(source: &k8s_openapi::api::core::v1::ServiceAccountTokenProject
 /// The files of one volume, or why they cannot be known now.
 pub type Files = Result<Payload, ConfigError>;
 
+/// Returns the paths and contents of the files of a `clusterTrustBundle` or `podCertificate` source, given its volume and its index.
+pub(crate) type CertificateFiles<'a> = &'a dyn Fn(&Volume, usize) -> Result<Vec<(String, String)>, ConfigError>;
+
 /// Returns the result for a missing ConfigMap or Secret: no files if it is optional, and an error otherwise.
 fn missing_source(kind: &str, name: &str, optional: bool) -> Files {
     if optional { Ok(Payload::new()) } else { Err(ConfigError(format!("{kind} \"{name}\" not found"))) }
@@ -59,11 +60,17 @@ pub struct Origin<'a> {
 impl Origin<'_> {
     /// The files of a volume whose content is made by the agent; `None` for every other kind of volume.
     pub fn files(&self, volume: &Volume) -> Option<Files> {
-        self.files_within(volume, &mut Budget::for_volumes())
+        let unavailable = |_: &Volume, _| Err(ConfigError("certificates are provided only to running pods".to_owned()));
+        self.files_within(volume, &unavailable, &mut Budget::for_volumes())
     }
 
     /// Returns a volume's files like [`Self::files`], and charges their size to a budget that several volumes share.
-    pub(crate) fn files_within(&self, volume: &Volume, budget: &mut Budget) -> Option<Files> {
+    pub(crate) fn files_within(
+        &self,
+        volume: &Volume,
+        certificates: CertificateFiles<'_>,
+        budget: &mut Budget,
+    ) -> Option<Files> {
         let files = if let Some(source) = &volume.config_map {
             let optional = source.optional.unwrap_or(false);
             let mode = source.default_mode.unwrap_or(DEFAULT_MODE);
@@ -77,7 +84,7 @@ impl Origin<'_> {
             self.downward(source.items.as_deref(), source.default_mode.unwrap_or(DEFAULT_MODE), budget)
         } else if let Some(source) = &volume.projected {
             let mode = source.default_mode.unwrap_or(DEFAULT_MODE);
-            self.projected(source.sources.as_deref().unwrap_or_default(), mode, budget)
+            self.projected(volume, certificates, mode, budget)
         } else {
             return None;
         };
@@ -85,9 +92,15 @@ impl Origin<'_> {
     }
 
     /// Returns the merged files of all sources of a projected volume.
-    fn projected(&self, sources: &[VolumeProjection], mode: i32, budget: &mut Budget) -> Result<Payload, ConfigError> {
+    fn projected(
+        &self,
+        volume: &Volume,
+        certificates: CertificateFiles<'_>,
+        mode: i32,
+        budget: &mut Budget,
+    ) -> Result<Payload, ConfigError> {
         let mut all = Payload::new();
-        for source in sources {
+        for (index, source) in spec::projections(volume).iter().enumerate() {
             if let Some(part) = &source.config_map {
                 let optional = part.optional.unwrap_or(false);
                 all.extend(self.config_map(&part.name, part.items.as_deref(), optional, mode, budget)?);
@@ -104,13 +117,15 @@ impl Origin<'_> {
                     ConfigError("failed to fetch token: the API server has not issued one yet".to_owned())
                 })?;
                 let mut token = file(token.as_bytes(), mode, budget)?;
-                self.restrict_token_access(&mut token);
+                self.restrict_access(&mut token);
                 all.insert(part.path.clone(), token);
             }
             if source.cluster_trust_bundle.is_some() || source.pod_certificate.is_some() {
-                return Err(ConfigError(
-                    "clusterTrustBundle and podCertificate projections are not supported on this node".to_owned(),
-                ));
+                for (path, text) in certificates(volume, index)? {
+                    let mut file = file(text.as_bytes(), mode, budget)?;
+                    self.restrict_access(&mut file);
+                    all.insert(path, file);
+                }
             }
         }
         Ok(all)
@@ -165,16 +180,16 @@ impl Origin<'_> {
         Ok(files)
     }
 
-    /// Sets a token file's mode to 0600 if the pod has an fsGroup or a single `runAsUser`, and makes that user the owner.
+    /// Sets the mode of a token, a key or a certificate to 0600 if the pod has an fsGroup or a single `runAsUser`, and makes that user the owner.
     /// Otherwise the file keeps the volume's mode.
-    fn restrict_token_access(&self, token: &mut File) {
+    fn restrict_access(&self, file: &mut File) {
         let security = spec::spec(self.pod).security_context.as_ref();
         let group = security.and_then(|security| security.fs_group);
         let user = sole_user(self.pod);
         if user.is_some() || group.is_some() {
-            token.mode = 0o600;
+            file.mode = 0o600;
         }
-        token.user = user.and_then(|user| u32::try_from(user).ok());
+        file.user = user.and_then(|user| u32::try_from(user).ok());
     }
 
     /// Makes the pod's fsGroup, if it has one, the group of all files, and lets it read them.

@@ -11,6 +11,9 @@ mod api;
 mod client;
 #[doc(hidden)]
 pub mod codecs;
+mod declare;
+#[doc(hidden)]
+pub mod device_taints;
 pub mod endpoints;
 mod error;
 pub mod events;
@@ -24,6 +27,8 @@ pub mod leader;
 #[doc(hidden)]
 pub mod local_volumes;
 mod metrics;
+#[doc(hidden)]
+pub mod newer;
 mod object;
 mod options;
 pub mod placement;

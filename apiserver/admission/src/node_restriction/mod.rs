@@ -1,6 +1,7 @@
 //! NodeRestriction: a node's agent writes only its own Node, Lease and CSINode and the pods that run on it, and gets tokens only
 //! for those pods. The rules are upstream's (`plugin/pkg/admission/noderestriction`), and more for local volumes and their snapshots.
 
+mod certificates;
 mod nodes;
 mod pods;
 mod storage;
@@ -32,7 +33,7 @@ impl Plugin for NodeRestriction {
             && matches!(
                 (kind.group.as_ref(), kind.resource.as_ref()),
                 ("", "pods" | "nodes" | "persistentvolumeclaims" | "persistentvolumes" | "serviceaccounts")
-                    | ("certificates.k8s.io", "certificatesigningrequests")
+                    | ("certificates.k8s.io", "certificatesigningrequests" | "podcertificaterequests")
                     | ("coordination.k8s.io", "leases")
                     | ("resource.k8s.io", "resourceslices")
                     | ("snapshot.storage.k8s.io", "volumesnapshotcontents")
@@ -50,6 +51,7 @@ impl Plugin for NodeRestriction {
         }
         match (attributes.kind.resource.as_ref(), attributes.subresource) {
             ("pods", _) => pods::admit(attributes, node).await,
+            ("podcertificaterequests", _) => certificates::admit(attributes, node).await,
             ("serviceaccounts", "token") => tokens::admit(attributes, node).await,
             _ => check(attributes, node).map_err(|why| forbidden(attributes, why)),
         }

@@ -9,7 +9,7 @@ mod write;
 
 use std::time::{Duration, Instant};
 
-use futures::future::{BoxFuture, join, select_all};
+use futures::future::{BoxFuture, join3, select_all};
 use keelson_objects::status::StatusError;
 use serde_json::Value;
 
@@ -42,6 +42,11 @@ const REQUESTS: Duty = Duty {
     has_authorities: false,
     tend: |cluster, options, about, object| Box::pin(requests::tend(cluster, options, about, object)),
 };
+const POD_REQUESTS: Duty = Duty {
+    resources: &["podcertificaterequests"],
+    tend: |cluster, _, about, object| Box::pin(requests::expire_pod_request(cluster, about, object)),
+    ..REQUESTS
+};
 const SECRETS: Duty = Duty {
     group: "",
     resources: &["secrets", "serviceaccounts"],
@@ -52,7 +57,7 @@ const SECRETS: Duty = Duty {
 
 /// Runs until the future is dropped.
 pub async fn keep(cluster: &Cluster, options: &Options) {
-    join(REQUESTS.keep(cluster, options), SECRETS.keep(cluster, options)).await;
+    join3(REQUESTS.keep(cluster, options), POD_REQUESTS.keep(cluster, options), SECRETS.keep(cluster, options)).await;
 }
 
 impl Duty {

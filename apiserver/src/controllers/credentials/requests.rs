@@ -49,6 +49,14 @@ pub(super) async fn tend(
     write::update(cluster, about, &object).await
 }
 
+/// Deletes a PodCertificateRequest that is old. Its node has read the response by then, or has made another request.
+pub(super) async fn expire_pod_request(cluster: &Cluster, about: Request, object: Value) -> Result<(), StatusError> {
+    match epoch_seconds(object.at(&["metadata", "creationTimestamp"])) {
+        Some(created) if created + HOUR / 4 < time::now().as_second() => write::delete(cluster, about, &object).await,
+        _ => Ok(()),
+    }
+}
+
 fn is_due(request: &Value) -> bool {
     signers::ALL.contains(&request.sub("spec").text("signerName"))
         && condition(request, "Approved").is_some()

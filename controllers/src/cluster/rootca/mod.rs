@@ -1,5 +1,7 @@
 //! The root CA publisher: every namespace has the cluster's CA in a ConfigMap, for pods to trust the API server by.
 
+mod trust_bundle;
+
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -55,6 +57,7 @@ async fn start(context: Arc<Context>, workers: usize, path: PathBuf, ca: String)
     context.start_workers(ENTRY.name, workers, &queue, publisher);
     context.spawn_vital(ENTRY.name, follow::objects(namespaces.clone(), queue.clone()));
     context.spawn_vital(ENTRY.name, follow::namespaces_of(published, namespaces.clone(), queue.clone()));
+    context.spawn_vital(ENTRY.name, trust_bundle::run(context.client.all(), read.subscribe()));
     context.spawn_vital(ENTRY.name, async move {
         loop {
             keelson_process::next_poll(POLL).await;

@@ -21,6 +21,7 @@ impl Job {
         self.release_devices().await?;
         runtime.damage().forget_pod((spec::namespace(&self.pod), spec::name(&self.pod)));
         self.context.tokens.forget(spec::uid(&self.pod));
+        self.context.certificates.lock().remove(spec::uid(&self.pod));
         self.context.lease_gate.guarded.lock().remove(spec::uid(&self.pod));
         Ok(runtime.remove_cgroup(&cgroup, &emptied)?)
     }

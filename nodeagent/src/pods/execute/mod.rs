@@ -1,5 +1,6 @@
 //! Carries out what the planner decided. Every operation is idempotent: it can be given up half way and begun again.
 
+mod certificates;
 mod containers;
 mod devices;
 mod ending;

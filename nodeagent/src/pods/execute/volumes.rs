@@ -11,7 +11,7 @@ use keelson_client::storage::claim_behind;
 use keelson_objects::storage::moves;
 
 use super::super::cgroups;
-use super::super::message::{Done, Failure};
+use super::super::message::{ATTACHMENT_LIMIT, Done, Failure};
 use super::Job;
 use crate::csi::Wanted;
 use crate::environment::Budget;
@@ -46,7 +46,7 @@ impl Job {
         if declared.is_empty() {
             return Ok(Done::Nothing);
         }
-        let tokens = futures::future::join(self.tokens(), self.references.synced()).await.0;
+        let (tokens, certificates, ()) = tokio::join!(self.tokens(), self.certificates(), self.references.synced());
         let tokens = tokens.inspect_err(|failure| {
             self.events.pod_warning("FailedMount", &failure.message);
         })?;
@@ -54,6 +54,10 @@ impl Job {
             self.events.pod_warning("FailedMount", &failure.message);
         })?;
         let sources = futures::future::join_all(declared.iter().map(|volume| self.source(volume))).await;
+        sources
+            .iter()
+            .filter_map(|source| source.as_ref().err())
+            .try_for_each(|error| self.check_attachment_limit(error))?;
         let read = || -> Vec<_> {
             let ips = self.pod_ips();
             let origin = Origin {
@@ -63,7 +67,8 @@ impl Job {
                 tokens: &tokens,
             };
             let mut budget = Budget::for_volumes();
-            declared.iter().map(|volume| origin.files_within(volume, &mut budget)).collect()
+            let certificates = |volume: &Volume, index| self.certificate_files(certificates.as_deref(), volume, index);
+            declared.iter().map(|volume| origin.files_within(volume, &certificates, &mut budget)).collect()
         };
         let pod = self.pod.clone();
         let directory = self.directory.clone();
@@ -95,6 +100,19 @@ impl Job {
         match failed.into_iter().next() {
             None => Ok(Done::Nothing),
             Some(message) => Err(Failure::new(message)),
+        }
+    }
+
+    /// Rejects a pod that has not started if the node cannot attach its volume, so that its controller replaces it elsewhere.
+    fn check_attachment_limit(&self, error: &volumes::Error) -> Result<(), Failure> {
+        let is_pending = self.pod.status.as_ref().and_then(|status| status.phase.as_deref()) == Some("Pending");
+        match error {
+            volumes::Error::Driver { volume, reason, .. } if reason == crate::csi::LIMIT_REACHED && is_pending => {
+                let message = format!("{reason} unattached volumes=[{volume}]");
+                self.events.pod_warning(ATTACHMENT_LIMIT, &message);
+                Err(Failure::because(ATTACHMENT_LIMIT, message))
+            }
+            _ => Ok(()),
         }
     }
 

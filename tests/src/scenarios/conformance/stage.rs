@@ -11,7 +11,7 @@ use crate::scenarios::World;
 pub type Spec = (&'static str, fn(&Stage) -> Result<()>);
 
 /// A version of an API, its kinds that live in namespaces, and its others.
-const APIS: [(&str, &str, &str); 11] = [
+const APIS: [(&str, &str, &str); 13] = [
     (
         "v1",
         "ConfigMap Endpoints PersistentVolumeClaim Pod PodTemplate Secret Service ServiceAccount",
@@ -26,12 +26,14 @@ const APIS: [(&str, &str, &str); 11] = [
     ("apiextensions.k8s.io/v1", "", "CustomResourceDefinition"),
     ("apps/v1", "Deployment ReplicaSet", ""),
     ("batch/v1", "Job", ""),
+    ("certificates.k8s.io/v1", "PodCertificateRequest", "ClusterTrustBundle"),
     ("discovery.k8s.io/v1", "EndpointSlice", ""),
     ("flowcontrol.apiserver.k8s.io/v1", "", "FlowSchema PriorityLevelConfiguration"),
     ("networking.k8s.io/v1", "", "IPAddress ServiceCIDR"),
     ("resource.k8s.io/v1", "ResourceClaim ResourceClaimTemplate", "DeviceClass ResourceSlice"),
     ("scheduling.k8s.io/v1", "", "PriorityClass"),
     ("storage.k8s.io/v1", "", "CSINode StorageClass VolumeAttachment VolumeAttributesClass"),
+    ("storagemigration.k8s.io/v1", "", "StorageVersionMigration"),
 ];
 
 /// When it is dropped, its namespace is deleted, and all that was [`put`](Self::put) outside of it.

@@ -77,6 +77,9 @@ impl NodeAuthorizer {
             ("", "persistentvolumeclaims") => self.permit_read(request, node, Use::Claim),
             ("", "persistentvolumes") => self.permit_volume(request, info.label_selector, node),
             ("", "serviceaccounts") => self.permit_account(request, node),
+            ("certificates.k8s.io", "podcertificaterequests") => {
+                permit_certificate_requests(request, info.field_selector, node)
+            }
             ("coordination.k8s.io", "leases") => permit_lease(request, node),
             ("resource.k8s.io", "resourceclaims") if request.verb == "get" => {
                 self.permit_read(request, node, Use::ResourceClaim)
@@ -164,12 +167,25 @@ fn is_used_by(pod: &Entry, used: Use, name: &str) -> bool {
 /// Allows a node to list, watch and delete its own ResourceSlices, selected by node name. Drivers publish slices with
 /// their own identity, and the agent only removes the slices of a driver that is gone.
 fn permit_slices(request: &Attributes<'_>, field_selector: &str, node: &str) -> Permission {
-    let selector = keelson_objects::selector::field::parse(field_selector).ok();
-    let is_own = selector.is_some_and(|selector| selector.required(NODE_NAME_FIELD) == Some(node));
+    let is_own = selects_node(field_selector, node);
     match request.verb {
         "list" | "watch" | "deletecollection" if is_own && request.subresource.is_empty() => Ok(()),
         _ => Err("can only list/watch/deletecollection resourceslices with nodeName field selector".to_owned()),
     }
+}
+
+/// Allows a node to follow its own PodCertificateRequests, and to create any: NodeRestriction checks the body.
+fn permit_certificate_requests(request: &Attributes<'_>, field_selector: &str, node: &str) -> Permission {
+    match (request.verb, request.subresource) {
+        ("create", "") => Ok(()),
+        ("list" | "watch", "") if selects_node(field_selector, node) => Ok(()),
+        _ => Err("can only create podcertificaterequests, or list/watch them with nodeName field selector".to_owned()),
+    }
+}
+
+fn selects_node(field_selector: &str, node: &str) -> bool {
+    keelson_objects::selector::field::parse(field_selector)
+        .is_ok_and(|selector| selector.required(NODE_NAME_FIELD) == Some(node))
 }
 
 /// Allows a node to manage its own heartbeat Lease.

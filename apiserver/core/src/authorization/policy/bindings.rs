@@ -28,6 +28,7 @@ const fn bind(role: &'static str, subjects: &'static [Subject]) -> ClusterBindin
 pub const CLUSTER_ROLE_BINDINGS: &[ClusterBinding] = &[
     bind("cluster-admin", &[Subject::Group(User::MASTERS)]),
     bind("system:basic-user", &[Subject::Group(User::AUTHENTICATED)]),
+    bind("system:cluster-trust-bundle-discovery", &[Subject::Group("system:serviceaccounts")]),
     bind("system:discovery", &[Subject::Group(User::AUTHENTICATED)]),
     bind("system:kube-controller-manager", &[Subject::User("system:kube-controller-manager")]),
     bind("system:kube-dns", &[Subject::ServiceAccount("kube-dns")]),

@@ -65,6 +65,7 @@ pub(super) const ROLES: &[RoleTable] = &[
         ],
     ),
     // Upstream gives each controller a role of its own; together they cover about everything, and here one process is all of them.
+    role("system:cluster-trust-bundle-discovery", &[allow(&["certificates.k8s.io"], &["clustertrustbundles"], READ)]),
     role("system:kube-controller-manager", &[allow(ALL, ALL, ALL)]),
     role("system:kube-scheduler", SCHEDULER),
     role("system:node", NODE),
@@ -222,6 +223,7 @@ const NODE: &[Permission] = &[
     allow(&["gateway.networking.k8s.io"], &["grpcroutes", "httproutes", "tcproutes", "tlsroutes", "udproutes"], READ),
     allow(&["", "events.k8s.io"], &["events"], EVENT_VERBS),
     allow(&["node.k8s.io"], &["runtimeclasses"], READ),
+    allow(&["certificates.k8s.io"], &["clustertrustbundles"], READ),
     allow(&["storage.k8s.io"], &["csidrivers", "csinodes", "storageclasses", "volumeattachments"], READ),
     allow(&["authentication.k8s.io"], &["tokenreviews"], &["create"]),
     allow(&["authorization.k8s.io"], &["localsubjectaccessreviews", "subjectaccessreviews"], &["create"]),

@@ -1,5 +1,6 @@
 //! The rules of a pod's volumes and their sources.
 
+mod certificates;
 mod legacy;
 
 use std::collections::HashMap;
@@ -253,7 +254,8 @@ fn projected(source: &Value, _: &Value, path: &Path, errors: &mut Errors) {
                     written.extend(part.items("items").iter().map(|item| item.text("path")));
                 }
                 "serviceAccountToken" => token(part, &path, errors),
-                _ => file_path(part.text("path"), &path.child("path"), errors),
+                "clusterTrustBundle" => written.push(certificates::trust_bundle(part, &path, errors)),
+                _ => written.extend(certificates::pod_certificate(part, &path, errors)),
             }
         }
         for file in written {
