@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use futures::future::join_all;
 
-use crate::cluster::{fencing, garbage, namespace, nodeipam, nodelifecycle, podgc, rootca, serviceaccount};
+use crate::cluster::{
+    fencing, garbage, namespace, nodeipam, nodelifecycle, podgc, rootca, serviceaccount, storageversionmigration,
+};
 use crate::error::Error;
 use crate::framework::entry::Start;
 use crate::framework::{Context, Entry};
@@ -37,6 +39,7 @@ const ENTRIES: &[Entry] = &[
     serviceaccount::ENTRY,
     rootca::ENTRY,
     podgc::ENTRY,
+    storageversionmigration::ENTRY,
     configrollout::ENTRY,
     horizontalpodautoscaler::ENTRY,
     disruption::ENTRY,

@@ -69,6 +69,7 @@ mod service_cidr;
 mod signers;
 mod stateful_set;
 mod storage_class;
+mod storage_version_migration;
 mod validating_admission_policy;
 mod validating_admission_policy_binding;
 mod validating_webhook_configuration;
@@ -148,6 +149,7 @@ pub fn all() -> Vec<Kind> {
         service_cidr::kind(),
         stateful_set::kind(),
         storage_class::kind(),
+        storage_version_migration::kind(),
         validating_admission_policy::kind(),
         validating_admission_policy_binding::kind(),
         validating_webhook_configuration::kind(),

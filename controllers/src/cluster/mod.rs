@@ -8,3 +8,4 @@ pub mod nodelifecycle;
 pub mod podgc;
 pub mod rootca;
 pub mod serviceaccount;
+pub mod storageversionmigration;

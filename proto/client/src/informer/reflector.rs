@@ -13,7 +13,7 @@ use rand::Rng;
 use tokio::sync::watch;
 
 use super::cache::{Cache, Change, Objects};
-use super::freshness::Progress;
+use super::freshness::{Progress, is_not_served_yet};
 use super::held::{Held, hold};
 use super::unreadable::{Identity, Unreadable};
 use crate::watch::{decode, object};
@@ -137,6 +137,11 @@ impl Reflector {
                 Ending::Expired => {
                     tracing::info!(resource = self.resource(), "watch expired, reading the present state again");
                     position = Position::Start;
+                }
+                Ending::Failed(error) if is_not_served_yet(&self.target, &error) => {
+                    if !self.synced.send_replace(true) {
+                        tracing::warn!(resource = self.resource(), %error, "going on without a resource until it is served");
+                    }
                 }
                 Ending::Failed(error) => {
                     tracing::warn!(resource = self.resource(), %error, "watch failed, trying again");

@@ -1,14 +1,16 @@
 //! The specs that became part of Kubernetes' conformance suite after 1.28, enacted anew: the same requests, and the same facts
-//! demanded of the responses. Each is named by a part of its name in the suite of 1.36, and has a namespace of its own.
+//! demanded of the responses. Each is named by a part of its name in the suite, and has a namespace of its own.
 //!
 //! Where the suite polls, these watch. So they check the first state that the suite could meet, not one that came by chance.
 
+mod certificates;
 mod collection;
 mod discovery;
 mod jobs;
 mod kinds;
 mod life_cycle;
 mod machinery;
+mod migration;
 mod network;
 mod pods;
 mod policies;
@@ -24,7 +26,7 @@ use super::World;
 use crate::harness::{Result, Scenario, catching, is_timeout};
 use stage::{Spec, Stage};
 
-pub const SCENARIOS: [Scenario<World>; 11] = [
+pub const SCENARIOS: [Scenario<World>; 13] = [
     Scenario::beside("conformance-of-resizing", |world| enact(world, "resizing", resize::SPECS)),
     Scenario::beside("conformance-of-jobs", |world| enact(world, "jobs", jobs::SPECS)),
     Scenario::beside("conformance-of-pods", |world| enact(world, "pods", pods::SPECS)),
@@ -35,6 +37,8 @@ pub const SCENARIOS: [Scenario<World>; 11] = [
     Scenario::beside("conformance-of-selecting", |world| enact(world, "selecting", selectable_fields::SPECS)),
     Scenario::beside("conformance-of-admission", |world| enact(world, "admission", policies::SPECS)),
     Scenario::beside("conformance-of-older-specs", |world| enact(world, "older-specs", tightened::SPECS)),
+    Scenario::beside("conformance-of-certificates", |world| enact(world, "certificates", certificates::SPECS)),
+    Scenario::beside("conformance-of-migration", |world| enact(world, "migration", migration::SPECS)),
     // Others count the nodes.
     Scenario::alone("conformance-of-nodes", |world| enact(world, "nodes", kinds::OF_NODES)),
 ];
