@@ -80,8 +80,11 @@ impl Strategy for ScalerStrategy {
 
 fn validate(spec: &Value, path: &Path, errors: &mut Errors) {
     let (least, most) = (spec.int("minReplicas"), spec.int("maxReplicas").unwrap_or(0));
-    if let Some(least) = least.filter(|least| *least < 1) {
-        errors.invalid(&path.child("minReplicas"), least, "must be greater than or equal to 1");
+    errors.non_negative(&path.child("minReplicas"), least);
+    let needs_no_pods = |metric: &Value| matches!(metric.text("type"), "Object" | "External");
+    if least == Some(0) && !spec.items("metrics").iter().any(needs_no_pods) {
+        let why = "must specify at least one Object or External metric to support scaling to zero replicas";
+        errors.forbidden(&path.child("metrics"), why);
     }
     let most_path = path.child("maxReplicas");
     match most {
@@ -129,6 +132,7 @@ mod tests {
     fn limits_and_target_are_validated() {
         let problem = problems(|spec| spec.put("maxReplicas", 0));
         assert!(problem.starts_with("spec.maxReplicas: Required value: must be set and greater than 0"), "{problem}");
+        assert!(problems(|spec| spec.put("minReplicas", 0)).contains("at least one Object or External metric"));
         assert!(problems(|spec| spec.put("minReplicas", 5)).contains("must be greater than or equal to `minReplicas`"));
         assert_eq!(problems(|spec| spec["scaleTargetRef"].put("name", "")), "spec.scaleTargetRef.name: Required value");
         let window = problems(|spec| spec["behavior"]["scaleDown"].put("stabilizationWindowSeconds", 3601));

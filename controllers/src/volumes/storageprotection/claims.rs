@@ -1,4 +1,4 @@
-//! A claim stays as long as a pod on a node uses it.
+//! A claim stays as long as a pod on a node uses it, and its condition `Unused` tells since when none does.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,8 +6,9 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use keelson_client::informer::{Event, Informer};
 use keelson_client::workqueue::WorkQueue;
-use keelson_client::{Client, ListOptions, ObjectKey};
+use keelson_client::{Client, ListOptions, ObjectKey, Patch};
 use keelson_objects::storage::CLAIM_PROTECTION;
+use serde_json::json;
 
 use super::{Step, patch, plan};
 use crate::framework::{Context, Entry, Error, Reconciler, entry, follow};
@@ -29,21 +30,21 @@ async fn start(context: Arc<Context>) {
     context.spawn_vital(ENTRY.name, follow_pods(pods, claims, queue));
 }
 
-/// A claim may go when a pod does, or when one ends.
+/// Queues the claims of each pod that comes, ends or goes.
 async fn follow_pods(pods: Informer<Pod>, claims: Informer<PersistentVolumeClaim>, queue: WorkQueue<ObjectKey>) {
     let mut changes = pods.subscribe_to(|pod| !claims_of_pod(pod).is_empty());
     while let Some(event) = changes.next().await {
-        let pod = match event {
-            Event::Deleted(pod) => pod,
-            Event::Applied { old: Some(old), new } if old.metadata.uid != new.metadata.uid => old,
-            Event::Applied { new, .. } if is_shut_down(&new) => new,
+        let changed = match event {
+            Event::Deleted(pod) | Event::Applied { old: None, new: pod } => vec![pod],
+            Event::Applied { old: Some(old), new } if old.metadata.uid != new.metadata.uid => vec![old, new],
+            Event::Applied { new, .. } if is_shut_down(&new) || pods::is_finished(&new) => vec![new],
             Event::Applied { .. } => continue,
             Event::Resync => {
                 follow::all(&claims, &queue);
                 continue;
             }
         };
-        for claim in claims_of_pod(&pod) {
+        for claim in changed.iter().flat_map(|pod| claims_of_pod(pod)) {
             if let Some((namespace, name)) = claim.split_once('/') {
                 queue.add(ObjectKey::new(namespace, name));
             }
@@ -62,6 +63,22 @@ fn uses(pod: &Pod, claim: &PersistentVolumeClaim, key: &str) -> bool {
     !pods::node_name(pod).is_empty()
         && claims_of_pod(pod).iter().any(|used| used == key)
         && !(is_its_own && is_shut_down(pod))
+}
+
+/// Returns the patch that corrects the condition `Unused`. A pod counts from its creation to its end, also while it has no node.
+fn unused_patch(claim: &PersistentVolumeClaim, users: &[Arc<Pod>]) -> Option<Patch> {
+    let (status, reason, message) = match users.iter().all(|pod| pods::is_finished(pod)) {
+        true => ("True", "NoPodsUsingPVC", "No pods are currently referencing this PVC"),
+        false => ("False", "PodUsingPVC", "A pod is currently referencing this PVC"),
+    };
+    let mut conditions = claim.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    if claim.metadata.deletion_timestamp.is_some() || conditions.any(|it| it.type_ == "Unused" && it.status == status) {
+        return None;
+    }
+    let now = keelson_objects::time::now_seconds();
+    let condition =
+        json!({"type": "Unused", "status": status, "reason": reason, "message": message, "lastTransitionTime": now});
+    Some(Patch::Strategic(json!({"metadata": {"uid": claim.metadata.uid}, "status": {"conditions": [condition]}})))
 }
 
 struct Claims {
@@ -88,8 +105,14 @@ impl Reconciler for Claims {
 
     async fn reconcile(&self, key: &ObjectKey) -> Result<Option<Duration>, Error> {
         let Some(claim) = self.claims.get_key(key) else { return Ok(None) };
+        let api = self.client.namespaced::<PersistentVolumeClaim>(&key.namespace);
         let is_held = match plan(&claim.metadata, CLAIM_PROTECTION) {
-            Step::Nothing => return Ok(None),
+            Step::Nothing => {
+                if let Some(patch) = unused_patch(&claim, &self.pods.by_index(CLAIM, &meta::key(&claim.metadata))) {
+                    api.patch_status(&key.name, &patch).await?;
+                }
+                return Ok(None);
+            }
             Step::Protect => true,
             Step::Evaluate => false,
         };
@@ -97,7 +120,6 @@ impl Reconciler for Claims {
             return Ok(None);
         }
         let patch = patch(&claim.metadata, CLAIM_PROTECTION, is_held);
-        let api = self.client.namespaced::<PersistentVolumeClaim>(&key.namespace);
         api.patch(&key.name, &patch).await?;
         Ok(None)
     }
@@ -105,10 +127,30 @@ impl Reconciler for Claims {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::{Value, json};
+    use serde_json::Value;
 
     use super::*;
     use crate::objects::fixtures::object;
+
+    #[test]
+    fn a_claim_is_unused_when_all_its_pods_have_ended() {
+        for (before, phases, expected) in [
+            (None, &[][..], Some("True")),
+            (Some("True"), &["Succeeded"], None),
+            (Some("True"), &["Failed", "Pending"], Some("False")),
+            (Some("False"), &["Running"], None),
+            (Some("False"), &["Failed"], Some("True")),
+        ] {
+            let conditions = before.map(|status| json!([{"type": "Unused", "status": status}]));
+            let claim = object(json!({"metadata": {}, "status": {"conditions": conditions}}));
+            let pod = |phase| Arc::new(object(json!({"metadata": {}, "status": {"phase": phase}})));
+            let written = match unused_patch(&claim, &Vec::from_iter(phases.iter().map(pod))) {
+                Some(Patch::Strategic(patch)) => patch,
+                _ => Value::Null,
+            };
+            assert_eq!(written["status"]["conditions"][0]["status"].as_str(), expected, "{before:?} {phases:?}");
+        }
+    }
 
     #[test]
     fn a_pod_on_a_node_uses_its_claims() {

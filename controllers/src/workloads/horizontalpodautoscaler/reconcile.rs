@@ -90,7 +90,14 @@ impl Autoscalers {
         let Some(Decision { replicas, why }) = self.decide(key, spec, &scale, about, report, now).await else { return };
         report.status.desired_replicas = replicas;
         if replicas == current {
+            if current > 0 && report.is_scaled_to_zero() {
+                report.set_scaled_to_zero(false);
+            }
             return;
+        }
+        // The condition is stored a round ahead. If it were lost after the scaling, the target would count as paused for good.
+        if replicas == 0 && !report.is_scaled_to_zero() {
+            return report.set_scaled_to_zero(true);
         }
         let mut wanted = scale;
         wanted.spec.replicas = replicas;
@@ -104,6 +111,7 @@ impl Autoscalers {
         let message = format!("the HPA controller was able to update the target scale to {replicas}");
         report.set(ABLE, true, "SucceededRescale", message);
         self.events.normal(about, "SuccessfulRescale", format!("New size: {replicas}; reason: {why}"));
+        report.set_scaled_to_zero(replicas == 0);
         report.status.last_scale_time = Some(meta::time(now));
         self.known.lock().entry(key.clone()).or_default().history.scaled(current, replicas, now);
     }
@@ -120,7 +128,7 @@ impl Autoscalers {
     ) -> Option<Decision> {
         let (current, least, most) = (scale.spec.replicas, spec.min_replicas.unwrap_or(1), spec.max_replicas);
         let decided = |replicas, why: &str| Some(Decision { replicas, why: why.to_owned() });
-        if current == 0 && least != 0 {
+        if current == 0 && !report.is_scaled_to_zero() {
             let message = "scaling is disabled since the replica count of the target is zero";
             report.set(ACTIVE, false, "ScalingDisabled", message);
             report.status.current_metrics = None;
@@ -272,12 +280,15 @@ impl Reconciler for Autoscalers {
             return Ok(None);
         };
         let mut report = Report::new(scaler.status.as_ref(), Timestamp::now());
+        report.status.observed_generation = scaler.metadata.generation;
+        let was_scaled_to_zero = report.is_scaled_to_zero();
         self.round(key, &scaler.spec, &reference(scaler.as_ref()), &mut report).await;
         match patching::write_status(&self.client, &*scaler, scaler.status.as_ref(), &report.status).await {
             // The next round sees what has changed.
-            Err(error) if error.is_conflict() || error.is_not_found() => {}
+            Err(error) if error.is_conflict() || error.is_not_found() => return Ok(Some(self.settings.period)),
             outcome => outcome?,
         }
-        Ok(Some(self.settings.period))
+        let is_about_to_scale = report.is_scaled_to_zero() && !was_scaled_to_zero;
+        Ok(Some(if is_about_to_scale { Duration::ZERO } else { self.settings.period }))
     }
 }

@@ -15,6 +15,8 @@ use crate::objects::meta;
 pub const ABLE: &str = "AbleToScale";
 pub const ACTIVE: &str = "ScalingActive";
 pub const LIMITED: &str = "ScalingLimited";
+/// Tells a target that the autoscaler has scaled to zero from one that somebody has paused.
+const SCALED_TO_ZERO: &str = "ScaledToZero";
 
 pub struct Report {
     pub status: HorizontalPodAutoscalerStatus,
@@ -24,6 +26,22 @@ pub struct Report {
 impl Report {
     pub fn new(before: Option<&HorizontalPodAutoscalerStatus>, now: Timestamp) -> Report {
         Report { status: before.cloned().unwrap_or_default(), now }
+    }
+
+    pub fn is_scaled_to_zero(&self) -> bool {
+        self.status.conditions.iter().flatten().any(|it| it.type_ == SCALED_TO_ZERO && it.status == "True")
+    }
+
+    pub fn set_scaled_to_zero(&mut self, holds: bool) {
+        match holds {
+            true => self.set(SCALED_TO_ZERO, true, SCALED_TO_ZERO, "the HPA controller scaled the workload to zero"),
+            false => self.set(
+                SCALED_TO_ZERO,
+                false,
+                "NotScaledToZero",
+                "the HPA controller did not scale the workload to zero",
+            ),
+        }
     }
 
     pub fn set(&mut self, kind: &str, holds: bool, reason: &str, message: impl Into<String>) {

@@ -100,7 +100,24 @@ fn its_metrics_scale(kubectl: &Kubectl) -> Result<()> {
     api.call("POST", scalers, Some(&scaler))?;
     until(api, scalers, "/items/0/status/currentMetrics/0/pods/current/averageValue", json!("500m"))?;
     until(api, scalers, "/items/0/status/currentMetrics/1/object/current/value", json!("7"))?;
-    until(api, "/apis/apps/v1/namespaces/harbour/deployments/crane", "/spec/replicas", json!(2))?;
+    let deployment = "/apis/apps/v1/namespaces/harbour/deployments/crane";
+    until(api, deployment, "/spec/replicas", json!(2))?;
+
+    let follow_queue = |pier: &str| {
+        let external = json!({"metric": metric("queue", json!({"pier": pier})), "target": average("10")});
+        let spec = json!({"minReplicas": 0, "behavior": {"scaleDown": {"stabilizationWindowSeconds": 0}},
+            "metrics": [{"type": "External", "external": external}]});
+        kubectl.run_words(&["patch", "hpa", "crane", "--type=merge", "--patch", &json!({"spec": spec}).to_string()])
+    };
+    for (pier, replicas) in [("empty", 0), ("1", 2)] {
+        follow_queue(pier)?;
+        until(api, deployment, "/spec/replicas", json!(replicas))?;
+    }
+    // A target that somebody else has scaled to zero is paused.
+    kubectl.run("wait --for=condition=ScaledToZero=False --timeout=180s hpa/crane")?;
+    kubectl.run("scale deployment crane --replicas=0")?;
+    kubectl.run("patch hpa crane --patch={\"spec\":{\"maxReplicas\":4}}")?;
+    until(api, scalers, "/items/0/status/conditions/1/reason", json!("ScalingDisabled"))?;
     kubectl.run("delete hpa,deployment crane --wait=false").map(drop)
 }
 

@@ -68,6 +68,8 @@ def metrics(namespace, path, query):
         return [{"describedObject": {"name": pod.metadata.name}, "value": "500m"} for pod in pods]
     if path == ["deployments.apps", "crane", "load"]:
         return [{"value": "7"}]
+    if (path, query) == (["queue"], {"labelSelector": "pier=empty"}):
+        return [{"value": "0"}]
     return [{"value": "15"}, {"value": "5"}] if (path, query) == (["queue"], {"labelSelector": "pier=1"}) else []
 
 
