@@ -234,6 +234,29 @@ fn assert_undecryptable((code, status): (u16, Value)) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_value_without_its_key_is_deleted_only_on_purpose() {
+    let cluster = with_a_lost_key().await;
+    let (mut admin, lost) = (cluster.rest(ADMIN).await, format!("{SECRETS}/lost"));
+    let with = |mut options: Value| {
+        options["ignoreStoreReadErrorWithClusterBreakingPotential"] = true.into();
+        options
+    };
+    admin.grant("nobody", json!([{"apiGroups": [""], "resources": ["secrets"], "verbs": ["delete"]}])).await;
+    assert_eq!(cluster.rest(crate::harness::NOBODY).await.json(Method::DELETE, &lost, with(json!({}))).await.0, 403);
+    for (path, options, code) in [
+        ("/api/v1/namespaces/other/secrets/kept", json!({}), 422),
+        (&lost, json!({"preconditions": {"uid": "1"}}), 422),
+        (&lost, json!({"dryRun": ["All"]}), 200),
+        (&lost, json!({}), 200),
+        (&lost, json!({}), 404),
+    ] {
+        let (actual, status) = admin.json(Method::DELETE, path, with(options)).await;
+        assert_eq!(actual, code, "{status}");
+    }
+    assert_eq!(admin.json(Method::GET, "/api/v1/secrets", Value::Null).await.1["items"][0]["metadata"]["name"], "kept");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_value_without_its_key_is_not_overwritten_and_comes_back_with_the_key() {
     let cluster = with_a_lost_key().await;
     let (mut admin, path) = (cluster.rest(ADMIN).await, format!("{SECRETS}/lost"));

@@ -13,7 +13,7 @@ use super::{
     Pipeline, Reply, Request,
     admission::Subject,
     create::with_old_version,
-    delete_options::delete_options,
+    delete_options::{delete_options, ignores_read_errors},
     metadata,
     update::ATTEMPTS,
     write::{Current, Written},
@@ -82,6 +82,9 @@ impl Admission<'_> {
 impl Pipeline {
     pub(super) async fn delete(self: &Arc<Pipeline>, request: &Request) -> Result<Reply, StatusError> {
         let options = delete_options(request)?;
+        if ignores_read_errors(request) {
+            return Box::pin(self.delete_unreadable(request, &options)).await;
+        }
         self.delete_one(request, &request.name, &options).await
     }
 

@@ -9,6 +9,7 @@ use super::{
 };
 use crate::registry::DeleteOptions;
 
+pub(super) const IGNORE_READ_ERRORS: &str = "ignoreStoreReadErrorWithClusterBreakingPotential";
 const OPTIONS: Expected<'static> = Expected { group: "", version: "v1", kind: "DeleteOptions", form: None };
 
 /// DeleteOptions from the body, with the request's options where the body has none. The REST listener passes one of the two.
@@ -24,24 +25,33 @@ pub(super) fn delete_options(request: &Request) -> Result<DeleteOptions, StatusE
         orphan_dependents: body["orphanDependents"].as_bool().or(query.orphan_dependents),
         dry_run: query.dry_run || body["dryRun"].as_array().is_some_and(|values| !values.is_empty()),
     };
-    let invalid = |message: String| {
-        let mut status = StatusError::invalid("meta.k8s.io", "DeleteOptions", "", &[]).into_status();
-        status.message = format!("DeleteOptions.meta.k8s.io \"\" is invalid: {message}");
-        Err(StatusError::from(status))
-    };
     if let Some(policy) = &options.propagation_policy {
         if options.orphan_dependents.is_some() {
-            return invalid(format!(
+            return Err(invalid(format!(
                 "propagationPolicy: Invalid value: {policy:?}: orphanDependents and deletionPropagation cannot be both set"
-            ));
+            )));
         }
         if !matches!(policy.as_str(), "Background" | "Foreground" | "Orphan") {
-            return invalid(format!(
+            return Err(invalid(format!(
                 "propagationPolicy: Unsupported value: {policy:?}: supported values: \"Foreground\", \"Background\", \"Orphan\", \"nil\""
-            ));
+            )));
         }
     }
     Ok(options)
+}
+
+/// Returns true if the body asks to delete an object that cannot be read.
+pub(super) fn ignores_read_errors(request: &Request) -> bool {
+    // Nearly no request does, so a text without the name is not parsed again.
+    let may_ask = request.body.content_type.ends_with("protobuf")
+        || memchr::memmem::find(&request.body.bytes, IGNORE_READ_ERRORS.as_bytes()).is_some();
+    may_ask && decode_body(request).is_ok_and(|body| body[IGNORE_READ_ERRORS] == true)
+}
+
+pub(super) fn invalid(message: String) -> StatusError {
+    let mut status = StatusError::invalid("meta.k8s.io", "DeleteOptions", "", &[]).into_status();
+    status.message = format!("DeleteOptions.meta.k8s.io \"\" is invalid: {message}");
+    status.into()
 }
 
 fn decode_body(request: &Request) -> Result<Value, StatusError> {

@@ -29,6 +29,7 @@ mod rounds;
 mod scale;
 mod trace;
 mod translated;
+mod unreadable;
 mod update;
 mod validation;
 mod versions;
