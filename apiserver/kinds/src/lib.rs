@@ -171,7 +171,7 @@ mod tests {
         for kind in &kinds {
             let key = (kind.group.clone(), kind.version.clone(), kind.resource.clone());
             assert!(seen.insert(key), "{kind:?} is there twice");
-            let is_stored = kind.translation.is_none();
+            let is_stored = kind.translation.is_none() && kind.answered_by.is_none();
             assert!(!is_stored || keys.insert(kind.storage_prefix.clone()), "{kind:?} shares its place in the store");
             assert!(kind.storage_prefix.starts_with("/registry/") && kind.storage_prefix.ends_with('/'));
         }

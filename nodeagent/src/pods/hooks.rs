@@ -32,7 +32,15 @@ pub async fn run(
     }
     if let Some(action) = &handler.http_get {
         let port = crate::probes::port(&action.port, container).ok_or_else(|| "couldn't find port".to_owned())?;
-        return http::get(action, pod_ip, port, limit, "kube-lifecycle/1.36").await.map(drop);
+        return http::get(
+            action,
+            pod_ip,
+            port,
+            limit,
+            concat!("kube-lifecycle/1.", keelson_formats::version::kubernetes_minor!()),
+        )
+        .await
+        .map(drop);
     }
     if let Some(action) = &handler.sleep {
         let wanted = Duration::from_secs(u64::try_from(action.seconds).unwrap_or(0));

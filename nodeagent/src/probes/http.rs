@@ -47,7 +47,9 @@ impl Target {
 }
 
 pub async fn check(action: &HTTPGetAction, pod_ip: Option<IpAddr>, port: u16, timeout: Duration) -> Outcome {
-    match get(action, pod_ip, port, timeout, "kube-probe/1.36").await {
+    match get(action, pod_ip, port, timeout, concat!("kube-probe/1.", keelson_formats::version::kubernetes_minor!()))
+        .await
+    {
         Ok(response) if (300..400).contains(&response.status) => {
             let body = String::from_utf8_lossy(&response.body);
             Outcome::Warning(format!("Probe terminated redirects, Response body: {body}"))
@@ -227,7 +229,7 @@ mod tests {
         let (outcome, request) = probe("HTTP/1.1 204 No Content\r\n\r\n").await;
         assert_eq!(outcome, Outcome::Success);
         assert!(request.starts_with("GET /healthz?full HTTP/1.1\r\n"), "{request}");
-        assert!(request.to_lowercase().contains("user-agent: kube-probe/1.36"), "{request}");
+        assert!(request.to_lowercase().contains("user-agent: kube-probe/1.37"), "{request}");
         let (outcome, _) =
             probe("HTTP/1.1 302 Found\r\nLocation: http://example.com/\r\nContent-Length: 3\r\n\r\nbye").await;
         assert_eq!(outcome, Outcome::Warning("Probe terminated redirects, Response body: bye".to_owned()));

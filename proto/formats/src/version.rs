@@ -16,6 +16,16 @@ macro_rules! version_number {
 }
 pub use version_number as number;
 
+/// Expands to the minor version of Kubernetes that Keelson implements, as a literal.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! version_of_kubernetes {
+    () => {
+        37
+    };
+}
+pub use version_of_kubernetes as kubernetes_minor;
+
 static COMMIT: OnceLock<Option<&str>> = OnceLock::new();
 
 /// Records the commit of this binary. Each `main` begins with `set_commit(head!())`.
@@ -34,10 +44,10 @@ pub fn text() -> &'static str {
     commit().map_or(number!(), |commit| TEXT.get_or_init(|| format!("{} (commit {commit})", number!())))
 }
 
-/// Returns the version that nodes and the API report, such as `v1.36.0+keelson-0.6.0.1a2b3c4d`.
+/// Returns the version that nodes and the API report, such as `v1.37.0+keelson-0.6.0.1a2b3c4d`.
 pub fn of_kubernetes() -> String {
     commit().map_or(KUBERNETES.to_owned(), |commit| format!("{KUBERNETES}.{commit}"))
 }
 
 /// The version of Kubernetes that Keelson implements, with Keelson's own as build metadata.
-pub const KUBERNETES: &str = concat!("v1.36.0+keelson-", number!());
+pub const KUBERNETES: &str = concat!("v1.", kubernetes_minor!(), ".0+keelson-", number!());

@@ -115,7 +115,7 @@ fn discovery(kubectl: &Kubectl) -> Result<()> {
     let tried: [(&str, &[&str]); 9] = [
         ("api-resources", &["deployments", "deploy", "apps/v1", "endpointslices"]),
         ("api-versions", &["apps/v1\n", "coordination.k8s.io/v1\n", "\nv1\n"]),
-        ("version", &["Server Version: v1.36."]),
+        ("version", &["Server Version: v1.37."]),
         ("cluster-info", &["Kubernetes control plane"]),
         ("get --raw /readyz?verbose", &["[+]etcd ok", "readyz check passed"]),
         ("get --raw /version", &["\"minor\": \"36\""]),

@@ -7,6 +7,7 @@ mod links;
 mod modules;
 mod public_api;
 mod sandbox;
+mod spec_fields;
 mod words;
 mod writes;
 

@@ -25,7 +25,7 @@ const DEFAULT_CAPABILITIES: [&str; 13] = [
 ];
 
 /// With the minor version since which each is allowed.
-const SAFE_SYSCTLS: [(&str, i64); 12] = [
+const SAFE_SYSCTLS: [(&str, i64); 14] = [
     ("kernel.shm_rmid_forced", 0),
     ("net.ipv4.ip_local_port_range", 0),
     ("net.ipv4.ip_local_reserved_ports", 27),
@@ -35,7 +35,9 @@ const SAFE_SYSCTLS: [(&str, i64); 12] = [
     ("net.ipv4.tcp_keepalive_intvl", 29),
     ("net.ipv4.tcp_keepalive_probes", 29),
     ("net.ipv4.tcp_keepalive_time", 29),
+    ("net.ipv4.tcp_notsent_lowat", 37),
     ("net.ipv4.tcp_rmem", 32),
+    ("net.ipv4.tcp_slow_start_after_idle", 37),
     ("net.ipv4.tcp_syncookies", 0),
     ("net.ipv4.tcp_wmem", 32),
 ];

@@ -22,21 +22,25 @@ use crate::request::{Content, Reply, Request};
 use agents::{Agents, Reading};
 
 const GROUP: &str = "metrics.k8s.io";
-const VERSION: &str = "v1beta1";
 
 pub fn kinds() -> Vec<Kind> {
     let agents = Arc::new(Agents::default());
-    let nodes = Kind::new(GROUP, VERSION, "NodeMetrics", "nodes").cluster_scoped();
-    let pods = Kind::new(GROUP, VERSION, "PodMetrics", "pods");
-    vec![
-        nodes
-            .storage_prefix("/registry/metrics.k8s.io/nodes/")
-            .answered_by(Measure { agents: agents.clone(), shown: of_node })
-            .verbs(Verb::GET_LIST),
-        pods.storage_prefix("/registry/metrics.k8s.io/pods/")
-            .answered_by(Measure { agents, shown: of_pod })
-            .verbs(Verb::GET_LIST),
-    ]
+    let mut kinds = Vec::new();
+    for version in ["v1", "v1beta1"] {
+        let nodes = Kind::new(GROUP, version, "NodeMetrics", "nodes").cluster_scoped();
+        let pods = Kind::new(GROUP, version, "PodMetrics", "pods");
+        for (kind, shown, prefix) in [
+            (nodes, of_node as Shown, "/registry/metrics.k8s.io/nodes/"),
+            (pods, of_pod, "/registry/metrics.k8s.io/pods/"),
+        ] {
+            kinds.push(
+                kind.storage_prefix(prefix)
+                    .answered_by(Measure { agents: agents.clone(), shown })
+                    .verbs(Verb::GET_LIST),
+            );
+        }
+    }
+    kinds
 }
 
 /// What a reading says of an object, without metadata; None if it says nothing.
@@ -165,7 +169,7 @@ mod tests {
     #[test]
     fn a_pod_shows_each_of_its_containers() {
         let pod = json!({"metadata": {"name": "a", "namespace": "ns", "uid": "u", "labels": {"app": "x"}, "annotations": {}}});
-        let kind = Kind::new(GROUP, VERSION, "PodMetrics", "pods");
+        let kind = Kind::new(GROUP, "v1beta1", "PodMetrics", "pods");
         let shown = of_pod(&pod, &reading()).unwrap();
         let expected = json!({
             "apiVersion": "metrics.k8s.io/v1beta1", "kind": "PodMetrics",

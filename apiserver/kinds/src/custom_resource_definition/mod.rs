@@ -25,17 +25,39 @@ pub const RESOURCE: &str = "customresourcedefinitions";
 pub const CLEANUP: &str = "customresourcecleanup.apiextensions.k8s.io";
 
 pub fn kind() -> Kind {
-    let created = Cell::Path(&["metadata", "creationTimestamp"]);
-    let description = "The time since the definition was created, as it was written.";
     Kind::new(GROUP, "v1", "CustomResourceDefinition", RESOURCE)
         .cluster_scoped()
         .short_names(&["crd", "crds"])
         .categories(&["api-extensions"])
         .storage_prefix("/registry/apiextensions.k8s.io/customresourcedefinitions/")
         .with_generation()
-        .columns(vec![cells::name_column(), Column::new("Created At", "date", description, created)])
+        .columns(columns())
         .subresource(Subresource::status())
         .strategy(DefinitionStrategy)
+}
+
+fn columns() -> Vec<Column> {
+    let versions = Cell::Read(|definition, _| {
+        let served = definition.sub("spec").items("versions").iter().filter(|it| it.flag("served") == Some(true));
+        let suffix = |version: &Value| if version.flag("storage") == Some(true) { "(storage)" } else { "" };
+        let mut names: Vec<String> = served.map(|version| version.text("name").to_owned() + suffix(version)).collect();
+        names.sort();
+        names.join(",").into()
+    });
+    let short_names = Cell::Read(|definition, _| {
+        Vec::from_iter(definition.at(&["spec", "names"]).strings("shortNames")).join(",").into()
+    });
+    let established = Cell::Read(|definition, _| is_true(definition, "Established").into());
+    vec![
+        cells::name_column(),
+        Column::new("Scope", "string", "Whether the objects have a namespace.", Cell::Path(&["spec", "scope"])),
+        Column::new("Versions", "string", "The versions that are served.", versions),
+        Column::new("Created At", "date", "The time of creation.", Cell::Path(&["metadata", "creationTimestamp"])),
+        Column::new("Group", "string", "The API group.", Cell::Path(&["spec", "group"])).wide(),
+        Column::new("Kind", "string", "The kind of the objects.", Cell::Path(&["spec", "names", "kind"])).wide(),
+        Column::new("ShortNames", "string", "The abbreviations of the resource.", short_names).wide(),
+        Column::new("Established", "boolean", "Whether the kind is served.", established).wide(),
+    ]
 }
 
 struct DefinitionStrategy;

@@ -49,6 +49,18 @@ impl Strategy for PodStrategy {
         if status.text("qosClass").is_empty() && !class.is_empty() {
             status.put("qosClass", class);
         }
+        // A client that does not know these fields would take the claims from a pod that its node has yet to release them for.
+        for field in ["resourceClaimStatuses", "extendedResourceClaimStatus"] {
+            if old.sub("status").present(field) && !status.present(field) && old.sub("spec").present("nodeName") {
+                keep(status, old.sub("status"), field);
+            }
+        }
+        // An older client would erase these, and the pod's claims would never be released.
+        for field in ["resourceClaimStatuses", "extendedResourceClaimStatus", "nodeAllocatableResourceClaimStatuses"] {
+            if old.sub("status").present(field) {
+                status.put_if_absent(field, old.at(&["status", field]).clone());
+            }
+        }
         // the single address and the first of the list are one fact in two fields
         for (single, list) in [("podIP", "podIPs"), ("hostIP", "hostIPs")] {
             let address = status.text(single).to_owned();

@@ -86,13 +86,14 @@ impl Pages {
 }
 
 fn version_document(git_version: &str) -> bytes::Bytes {
+    let minor = keelson_process::version::kubernetes_minor!();
     let document = serde_json::json!({
         "major": "1",
-        "minor": "36",
+        "minor": minor.to_string(),
         "emulationMajor": "1",
-        "emulationMinor": "36",
+        "emulationMinor": minor.to_string(),
         "minCompatibilityMajor": "1",
-        "minCompatibilityMinor": "35",
+        "minCompatibilityMinor": (minor - 1).to_string(),
         "gitVersion": git_version,
         "gitCommit": keelson_process::version::commit().unwrap_or_default(),
         "gitTreeState": "clean",
