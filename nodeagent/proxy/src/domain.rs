@@ -3,9 +3,9 @@
 use std::net::{IpAddr, SocketAddr};
 use std::str::FromStr;
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
 
 use hickory_proto::rr::Name;
+use keelson_corefile::Upstreams;
 
 /// In lower case, and whole with or without a dot at its end. None for what no packet can hold.
 pub fn parse(text: &str) -> Option<Name> {
@@ -16,25 +16,11 @@ pub fn parse(text: &str) -> Option<Name> {
 
 pub const PORT: u16 = 53;
 
-/// Servers that know the same names.
-#[derive(Debug)]
-pub struct Group {
-    pub addresses: Box<[SocketAddr]>,
-    /// The one that responded last: one that is dead is not waited for each time.
-    pub good: AtomicUsize,
-}
-
-impl Group {
-    pub fn new(addresses: Box<[SocketAddr]>) -> Arc<Group> {
-        Arc::new(Group { addresses, good: AtomicUsize::new(0) })
-    }
-}
-
 /// A domain that has servers of its own: `corp.example=10.0.0.53,10.0.0.54:5353`.
 #[derive(Clone, Debug)]
 pub struct StubDomain {
     pub(crate) domain: Name,
-    pub(crate) servers: Arc<Group>,
+    pub(crate) servers: Arc<Upstreams>,
 }
 
 impl FromStr for StubDomain {
@@ -48,7 +34,7 @@ impl FromStr for StubDomain {
             plain.or_else(|_| text.parse()).map_err(|_| format!("{text:?} is no address of a server"))
         };
         let servers = servers.split(',').map(server).collect::<Result<_, _>>()?;
-        Ok(StubDomain { domain, servers: Group::new(servers) })
+        Ok(StubDomain { domain, servers: Upstreams::new(servers) })
     }
 }
 

@@ -4,6 +4,7 @@
 
 #![forbid(unsafe_code)]
 
+mod corefile;
 mod documents;
 mod expressions;
 mod messages;
@@ -17,7 +18,7 @@ pub struct Target {
     pub seeds: fn() -> Vec<Vec<u8>>,
 }
 
-pub const TARGETS: [Target; 8] = [
+pub const TARGETS: [Target; 9] = [
     Target { name: "json", run: documents::json, seeds: documents::json_seeds },
     Target { name: "protobuf", run: documents::protobuf, seeds: documents::protobuf_seeds },
     Target { name: "yaml", run: documents::yaml, seeds: documents::yaml_seeds },
@@ -26,6 +27,7 @@ pub const TARGETS: [Target; 8] = [
     Target { name: "cel", run: expressions::cel, seeds: expressions::cel_seeds },
     Target { name: "spdy", run: messages::spdy, seeds: messages::spdy_seeds },
     Target { name: "join", run: messages::join, seeds: messages::join_seeds },
+    Target { name: "corefile", run: corefile::run, seeds: corefile::seeds },
 ];
 
 /// Puts a target's seeds into the corpus that `KEELSON_FUZZ_CORPUS` names.

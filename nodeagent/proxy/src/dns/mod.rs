@@ -1,13 +1,15 @@
 //! The cluster's DNS server on this node: it serves pods of the node at the address that their resolv.conf names.
 //!
 //! What the cluster has is served from an index that follows the cluster ([`cluster`]); everything else is asked of the
-//! servers that the node itself has ([`others`]). Both work without an API server, with what was known last.
+//! servers that the node itself has ([`others`]). An administrator's rules come before both ([`custom`]). All of it works without an
+//! API server, with what was known last.
 //!
 //! It uses hickory's packets and not its server, so that a response is encoded once for all clients, and each pod has a queue of
 //! its own.
 
 mod address;
 mod cluster;
+mod custom;
 mod datagrams;
 mod failures;
 mod follow;
@@ -60,8 +62,12 @@ pub async fn run(context: Context, failures: Arc<Failures>) -> Result<(), BoxErr
     context.process.metrics.on_scrape(move || cached.measure_cache());
     let index = follow::load(&options.state_dir);
     let server = Arc::new(Server::new(zone, index, others, failures, &context.process.metrics));
+    *server.rules.write() = custom::follow::load(options);
     let following = async {
-        keelson_process::supervised!("dns-records", follow::run(&context, &server)).await;
+        tokio::join!(
+            keelson_process::supervised!("dns-records", follow::run(&context, &server)),
+            keelson_process::supervised!("dns-rules", custom::follow::run(&context, &server.rules)),
+        );
         Ok(())
     };
     tokio::try_join!(listening::run(context.clone(), server.clone()), following).map(drop)

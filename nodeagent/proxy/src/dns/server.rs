@@ -7,13 +7,14 @@ use std::time::Duration;
 
 use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::RecordType;
+use keelson_corefile::{Rules, Upstreams};
 use keelson_process::metrics::Metrics;
 use parking_lot::RwLock;
 use prometheus_client::metrics::counter::Counter;
 
-use super::cluster::alias::Alias;
 use super::cluster::index::Index;
-use super::cluster::zone::{Found, Zone};
+use super::cluster::zone::Zone;
+use super::custom::{self, Aliases, Outcome};
 use super::failures::Failures;
 use super::metrics::{self, Query};
 use super::others::Others;
@@ -23,6 +24,7 @@ use super::response::{self, MAX_PACKET, Response};
 pub struct Server {
     zone: Zone,
     pub index: RwLock<Index>,
+    pub rules: RwLock<Rules>,
     others: Arc<Others>,
     failures: Arc<Failures>,
     /// Whose turn it is to be the first of several addresses.
@@ -57,7 +59,8 @@ pub enum Step {
 pub struct Open {
     request: Request,
     transport: Transport,
-    alias: Option<Box<Alias>>,
+    aliases: Aliases,
+    servers: Option<Arc<Upstreams>>,
     query: Query,
 }
 
@@ -70,7 +73,8 @@ impl Server {
             asked: count("dns_asked_answers", "DNS queries that were forwarded to upstream name servers"),
             refused: count("dns_refusals", "DNS packets that hold no valid query"),
         };
-        Server { zone, index: RwLock::new(index), others, failures, turn: AtomicUsize::new(0), counts }
+        let (index, rules) = (RwLock::new(index), RwLock::default());
+        Server { zone, index, rules, others, failures, turn: AtomicUsize::new(0), counts }
     }
 
     /// Responds to a packet into `out` if that takes nobody else.
@@ -92,13 +96,13 @@ impl Server {
             query.end(code, out.len());
             return Step::after(written);
         }
-        let found = self.zone.respond(&self.index.read(), &request);
-        let (response, age) = match found {
-            Found::Response(response) => {
+        let (aliases, outcome) = custom::resolve(&self.rules.read(), &self.zone, &self.index.read(), &request);
+        let (response, age) = match outcome {
+            Outcome::Response(response) => {
                 self.counts.cluster.inc();
                 (response, Duration::ZERO)
             }
-            Found::Outside => match self.others.known(&request) {
+            Outcome::Forward(servers) => match self.others.known(aliases.target(&request), servers.as_deref()) {
                 Some(known) => {
                     self.counts.kept.inc();
                     metrics::cache_was_asked(Some(known.0.has_records()));
@@ -106,11 +110,12 @@ impl Server {
                 }
                 None => {
                     metrics::cache_was_asked(None);
-                    return Step::Ask(Box::new(Open { request, transport, alias: None, query }));
+                    return Step::Ask(Box::new(Open { request, transport, aliases, servers, query }));
                 }
             },
-            Found::Alias(alias) => return Step::Ask(Box::new(Open { request, transport, alias: Some(alias), query })),
         };
+        let joined = aliases.join(&request, &response, seconds(age));
+        let (response, age) = joined.as_ref().map_or((&*response, age), |joined| (joined, Duration::ZERO));
         self.failures.note(client, &request, response.code);
         let turn = self.turn.fetch_add(1, Ordering::Relaxed);
         let written = response.write(&request, transport.limit(&request), seconds(age), turn, out);
@@ -121,15 +126,15 @@ impl Server {
     /// Asks others for a client. `send` gets the packet of the reply, on some other thread or at once.
     pub fn ask(&self, open: Open, client: IpAddr, send: impl FnOnce(&[u8]) + Send + 'static) {
         self.counts.asked.inc();
-        let Open { request, transport, alias, query } = open;
-        let target = alias.as_ref().map_or(&request, |alias| &alias.target).clone();
+        let Open { request, transport, aliases, servers, query } = open;
+        let target = aliases.target(&request).clone();
         let failures = self.failures.clone();
         let reply = move |response: &Response, age| {
             failures.note(client, &request, response.code);
             let (limit, age) = (transport.limit(&request), seconds(age));
             let mut out = Vec::new();
-            let written = match alias {
-                Some(alias) => alias.join(&request, response, age).write(&request, limit, 0, 0, &mut out),
+            let written = match aliases.join(&request, response, age) {
+                Some(joined) => joined.write(&request, limit, 0, 0, &mut out),
                 None => response.write(&request, limit, age, 0, &mut out),
             };
             query.end(response.code, out.len());
@@ -137,7 +142,7 @@ impl Server {
                 send(&out);
             }
         };
-        self.others.ask(&target, client, Box::new(reply));
+        self.others.ask(&target, servers, client, Box::new(reply));
     }
 }
 

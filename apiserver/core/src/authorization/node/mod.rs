@@ -26,6 +26,8 @@ use uses::Use;
 
 const NODE_LEASE_NAMESPACE: &str = "kube-node-lease";
 const NODE_NAME_FIELD: &str = "spec.nodeName";
+/// The ConfigMaps that the proxy of every node follows.
+const CONFIG_MAPS: [(&str, &str); 2] = [(POOLS_NAMESPACE, POOLS_NAME), ("kube-system", "coredns-custom")];
 
 /// Authorizes the requests of node agents, limiting each to the objects that its own pods use.
 pub(super) struct NodeAuthorizer {
@@ -65,9 +67,7 @@ impl NodeAuthorizer {
         match (request.group, request.resource) {
             ("", "secrets") if gateway::watches_copies(request, info.label_selector) => Ok(()),
             ("", "secrets") => self.permit_secret(request, node),
-            ("", "configmaps")
-                if is_read(request.verb) && (request.namespace, request.name) == (POOLS_NAMESPACE, POOLS_NAME) =>
-            {
+            ("", "configmaps") if is_read(request.verb) && CONFIG_MAPS.contains(&(request.namespace, request.name)) => {
                 Ok(())
             }
             ("", "configmaps") => self.permit_read(request, node, Use::ConfigMap),

@@ -1,4 +1,4 @@
-//! A Service that is another name for something elsewhere.
+//! A name that stands for another: an ExternalName Service, or a name that a rule rewrites.
 
 use hickory_proto::op::{Message, ResponseCode};
 use hickory_proto::rr::Record;
@@ -9,7 +9,7 @@ use super::super::response::{MAX_PACKET, Response};
 
 /// The way from the name that was asked for to one that others know.
 pub struct Alias {
-    /// CNAMEs, each of the name that the one before leads to.
+    /// CNAMEs, each of the name that the one before leads to. A rewrite has none, because the client does not see it.
     pub steps: Vec<Record>,
     pub target: Request,
 }
@@ -24,11 +24,18 @@ impl Alias {
     pub fn join(self, request: &Request, response: &Response, age: u32) -> Response {
         let mut packet = Vec::new();
         let written = response.write(&self.target, MAX_PACKET, age, 0, &mut packet);
-        let Ok(rest) = written.and_then(|()| Ok(Message::from_vec(&packet)?)) else {
+        let Ok(mut rest) = written.and_then(|()| Ok(Message::from_vec(&packet)?)) else {
             return Response::empty(ResponseCode::ServFail);
         };
+        let (is_rewrite, target) = (self.steps.is_empty(), self.target.name());
+        for record in rest.answers.iter_mut().filter(|record| is_rewrite && record.name == target) {
+            record.name = request.name();
+        }
         let mut records = Records { answers: self.steps, authorities: rest.authorities, ..Records::default() };
         records.answers.extend(rest.answers);
-        Response { code: response.code, is_truncated: rest.metadata.truncation, ..records.encode(request) }
+        let joined = records.encode(request);
+        let turning =
+            if is_rewrite && response.turning > 0 { joined.body.len() / joined.marks.len().max(1) } else { 0 };
+        Response { code: response.code, is_truncated: rest.metadata.truncation, turning, ..joined }
     }
 }

@@ -3,7 +3,7 @@
 pub mod alias;
 pub mod facts;
 pub mod index;
-mod meaning;
+pub mod meaning;
 #[cfg(test)]
 mod tests;
 pub mod zone;

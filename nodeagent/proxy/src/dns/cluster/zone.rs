@@ -27,7 +27,7 @@ const REFRESH: i32 = 7200;
 const RETRY: i32 = 1800;
 const EXPIRE: i32 = 86400;
 /// Names that lead to one another, at most.
-const MAX_ALIASES: usize = 8;
+pub const MAX_ALIASES: usize = 8;
 /// More SRV records than the longest packet has room for.
 const MAX_PORTS: usize = 4096;
 

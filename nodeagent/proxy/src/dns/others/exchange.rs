@@ -8,6 +8,7 @@ use std::time::Duration;
 use hickory_proto::op::{Header, Message, MessageType, Query, ResponseCode};
 use hickory_proto::rr::RData;
 use hickory_proto::serialize::binary::{BinDecodable as _, BinDecoder};
+use keelson_corefile::Upstreams;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::timeout;
@@ -15,7 +16,6 @@ use tokio::time::timeout;
 use super::super::records::Records;
 use super::super::request::Request;
 use super::super::response::Response;
-use crate::domain::Group;
 
 /// What servers send that do not care.
 const MAX_DATAGRAM_LENGTH: usize = 4096;
@@ -28,7 +28,7 @@ const MAX_TTL: u32 = 30;
 const FAILURE: Duration = Duration::from_secs(1);
 
 /// Asks the servers in their order, beginning with the one that responded last. Gives the response, and for how long it holds.
-pub async fn ask(request: &Request, servers: &Group) -> (Response, Duration) {
+pub async fn ask(request: &Request, servers: &Upstreams) -> (Response, Duration) {
     let query = query(request);
     let first = servers.good.load(Ordering::Relaxed);
     let count = servers.addresses.len();
@@ -36,7 +36,7 @@ pub async fn ask(request: &Request, servers: &Group) -> (Response, Duration) {
     for turn in 0..count * ROUNDS {
         let index = (first + turn) % count;
         let began = std::time::Instant::now();
-        let Some(reply) = ask_one(&query, servers.addresses[index]).await else { continue };
+        let Some(reply) = ask_one(&query, servers.addresses[index], servers.is_tcp_only).await else { continue };
         let Some((response, holds)) = read(&reply, request) else { continue };
         super::super::metrics::forwarded(servers.addresses[index], response.code, began);
         if matches!(response.code, ResponseCode::NoError | ResponseCode::NXDomain) {
@@ -63,7 +63,11 @@ fn query(request: &Request) -> Message {
     query
 }
 
-async fn ask_one(query: &Message, server: SocketAddr) -> Option<Vec<u8>> {
+async fn ask_one(query: &Message, server: SocketAddr, is_tcp_only: bool) -> Option<Vec<u8>> {
+    let by_tcp = async || timeout(TIMEOUT, by_stream(query, server)).await.ok()?.ok().filter(|it| is_reply(query, it));
+    if is_tcp_only {
+        return by_tcp().await;
+    }
     let reply = match timeout(TIMEOUT, by_datagram(query, server)).await {
         Ok(Ok(reply)) => reply,
         Ok(Err(error)) => {
@@ -76,10 +80,7 @@ async fn ask_one(query: &Message, server: SocketAddr) -> Option<Vec<u8>> {
         return Some(reply);
     }
     // What there is of a cut response is better than nothing.
-    match timeout(TIMEOUT, by_stream(query, server)).await {
-        Ok(Ok(whole)) if is_reply(query, &whole) => Some(whole),
-        _ => Some(reply),
-    }
+    by_tcp().await.or(Some(reply))
 }
 
 /// From a port that the kernel draws for this query alone: who wants to forge a response has to guess it too.

@@ -5,10 +5,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use keelson_corefile::Upstreams;
 use parking_lot::Mutex;
 
 use super::super::request::Request;
-use crate::domain::{Group, PORT, StubDomain};
+use crate::domain::{PORT, StubDomain};
 
 /// Where systemd-resolved names the servers that it asks itself.
 const RESOLVED: &str = "/run/systemd/resolve/resolv.conf";
@@ -22,7 +23,7 @@ pub struct Servers {
     /// This server's own addresses: whoever asks them asks in a circle.
     own: Vec<IpAddr>,
     stubs: Vec<StubDomain>,
-    of_node: Mutex<Option<(Instant, Arc<Group>)>>,
+    of_node: Mutex<Option<(Instant, Arc<Upstreams>)>>,
 }
 
 impl Servers {
@@ -32,9 +33,13 @@ impl Servers {
         Servers { resolv_conf, own, stubs, of_node: Mutex::new(None) }
     }
 
-    pub fn of(&self, request: &Request) -> Arc<Group> {
+    /// A stub domain of this node comes before the servers that the cluster's rules have `chosen`.
+    pub fn of(&self, request: &Request, chosen: Option<Arc<Upstreams>>) -> Arc<Upstreams> {
         if let Some(stub) = self.stubs.iter().find(|stub| request.labels_before(&stub.domain).is_some()) {
             return stub.servers.clone();
+        }
+        if let Some(chosen) = chosen {
+            return chosen;
         }
         let mut known = self.of_node.lock();
         let servers = match &*known {
@@ -42,7 +47,7 @@ impl Servers {
             known => {
                 let addresses = self.read();
                 let same = known.as_ref().filter(|(_, servers)| servers.addresses == addresses);
-                same.map_or_else(|| Group::new(addresses), |(_, servers)| servers.clone())
+                same.map_or_else(|| Upstreams::new(addresses), |(_, servers)| servers.clone())
             }
         };
         *known = Some((Instant::now(), servers.clone()));

@@ -34,6 +34,10 @@ struct Got {
 }
 
 async fn ask(others: &Arc<Others>, client: u8, name: &str) -> Got {
+    ask_at(others, None, client, name).await
+}
+
+async fn ask_at(others: &Arc<Others>, server: Option<SocketAddr>, client: u8, name: &str) -> Got {
     let request = Request::read(&packet(name, RecordType::A, None)).expect("a question");
     let (sender, receiver) = oneshot::channel();
     let asked = request.clone();
@@ -48,7 +52,12 @@ async fn ask(others: &Arc<Others>, client: u8, name: &str) -> Got {
             is_cut: packet.has_flags(PacketFlag::TRUNCATION),
         });
     };
-    others.ask(&request, IpAddr::from([127, 0, 0, client]), Box::new(reply));
+    others.ask(
+        &request,
+        server.map(|server| Upstreams::new([server].into())),
+        IpAddr::from([127, 0, 0, client]),
+        Box::new(reply),
+    );
     receiver.await.expect("everybody is answered")
 }
 
@@ -152,4 +161,28 @@ async fn what_does_not_fit_into_a_datagram_is_asked_again_over_tcp() {
     });
     let response = ask(&asking(&[server]), 2, "many.example.").await;
     assert_eq!((response.answers.len(), response.is_cut), (100, false));
+}
+
+#[tokio::test]
+async fn a_response_of_one_server_is_not_taken_for_that_of_another() {
+    let (first, _) = serve(|it| it.answers.push(address(it.questions[0].qname.clone(), 1, 30))).await;
+    let (second, _) = serve(|it| it.answers.push(address(it.questions[0].qname.clone(), 2, 30))).await;
+    let others = asking(&[first]);
+    assert_eq!(ask_at(&others, Some(first), 1, "a.test").await.answers[0].0, "192.0.2.1");
+    assert_eq!(ask_at(&others, Some(second), 1, "a.test").await.answers[0].0, "192.0.2.2");
+    assert_eq!(ask(&others, 1, "a.test").await.code, RCODE::ServerFailure);
+}
+
+#[tokio::test]
+async fn a_query_that_an_upstream_server_sends_back_is_not_forwarded_again() {
+    let socket = UdpSocket::bind(LOOPBACK).await.expect("bound");
+    let server = socket.local_addr().expect("an address");
+    let others = asking(&[server]);
+    let send_back = async {
+        socket.recv_from(&mut [0; 512]).await.expect("received");
+        ask_at(&others, Some(server), 2, "a.test").await
+    };
+    let (first, second) = tokio::join!(ask_at(&others, Some(server), 1, "a.test"), send_back);
+    assert_eq!([first.code, second.code], [RCODE::ServerFailure; 2]);
+    assert_eq!(std::iter::from_fn(|| socket.try_recv_from(&mut [0; 512]).ok()).count(), 1, "only the retry");
 }
