@@ -10,7 +10,7 @@ use crate::cluster::{
 use crate::error::Error;
 use crate::framework::entry::Start;
 use crate::framework::{Context, Entry};
-use crate::network::{endpoints, endpointslice, endpointslicemirroring, servicelb};
+use crate::network::{customdns, endpoints, endpointslice, endpointslicemirroring, servicecidr, servicelb};
 use crate::options::Options;
 use crate::volumes::{
     attachdetach, ephemeralvolume, localvolume, persistentvolume, storageprotection, volumefailover, volumemove,
@@ -46,7 +46,9 @@ const ENTRIES: &[Entry] = &[
     endpointslice::ENTRY,
     endpointslicemirroring::ENTRY,
     endpoints::ENTRY,
+    servicecidr::ENTRY,
     servicelb::ENTRY,
+    customdns::ENTRY,
     crate::network::gateway::ENTRY,
     persistentvolume::ENTRY,
     localvolume::ENTRY,

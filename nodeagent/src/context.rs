@@ -45,6 +45,7 @@ pub struct Context {
     pub(crate) pause_containers: bool,
     /// The cluster's Nodes, once the agent watches them.
     pub(crate) nodes: Option<Informer<Node>>,
+    pub(crate) cloud: Arc<crate::cloud::Cloud>,
     /// The value of `--pod-mtu`.
     pub(crate) max_pod_mtu: Option<u32>,
     /// The MTU that a new pod gets. It is zero unless the agent's own CNI configuration is in force.
@@ -88,6 +89,7 @@ impl Context {
             lacks_inodes: Arc::default(),
             pause_containers: false,
             nodes: None,
+            cloud: Arc::default(),
             max_pod_mtu: None,
             pod_mtu: Arc::default(),
         }

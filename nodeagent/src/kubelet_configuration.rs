@@ -42,6 +42,7 @@ const FIELDS: &[(&str, &str)] = &[
     ("podLogsDir", "pod-logs-dir"),
     ("podPidsLimit", "pod-max-pids"),
     ("port", "port"),
+    ("providerID", "provider-id"),
     ("resolvConf", "resolv-conf"),
     ("seccompDefault", "seccomp-default"),
     ("shutdownGracePeriod", "shutdown-grace-period"),

@@ -1,6 +1,7 @@
 //! The node agent: registers its node, runs the pods that are bound to it on containerd, and reports on both.
 
 mod backups;
+mod cloud;
 pub mod context;
 mod copiers;
 mod cri;

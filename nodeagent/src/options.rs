@@ -36,6 +36,8 @@ pub struct Options {
     /// IP address of the node, or with dual stack one of each family, the primary first; that of the default route by default.
     #[arg(long)]
     pub node_ip: Option<DualStack<IpAddr>>,
+    #[command(flatten)]
+    pub(crate) cloud: crate::cloud::Cloud,
     /// Directory for pod volumes and the agent's state.
     #[arg(long, default_value = "/var/lib/keelson/kubelet")]
     pub root_dir: PathBuf,

@@ -1,6 +1,6 @@
 //! ServiceCIDR (networking.k8s.io/v1): ranges of addresses for Services.
 //!
-//! The server's own ranges are there as `kubernetes`; addresses are drawn from those only.
+//! The server's own ranges are there as `kubernetes`. Others are used once their controller has made them Ready.
 
 use ipnet::IpNet;
 use keelson_objects::field::FieldError;
@@ -33,8 +33,9 @@ struct RangeStrategy;
 
 impl Strategy for RangeStrategy {
     fn prepare_for_create(&self, context: &Context<'_>, range: &mut Value) {
-        let own = context.cluster.settings().service_cidr.to_string();
-        let is_own = range.sub("spec").strings("cidrs").any(|range| range == own);
+        let own = Vec::from_iter(context.cluster.service_cidrs().iter().map(ToString::to_string));
+        let is_own = range.sub("metadata").text("name") == "kubernetes"
+            && range.sub("spec").strings("cidrs").all(|range| own.iter().any(|own| own == range));
         let ready = json!([{
             "type": "Ready",
             "status": "True",

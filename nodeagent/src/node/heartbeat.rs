@@ -107,7 +107,7 @@ impl Heartbeat {
         let mut retry = RETRY;
         loop {
             let status = self.status(&[]).await;
-            match self.description.register(&self.context.client, status).await {
+            match self.description.register_in(&self.context.cloud, &self.context.client, status).await {
                 Ok(node) => {
                     tracing::info!(node = self.description.name, "registered");
                     return Some(node);
@@ -155,6 +155,7 @@ impl Heartbeat {
         let before = known.status.conditions.clone().unwrap_or_default();
         let mut wanted = self.status(&before).await;
         self.context.devices.show_capacity(&known.status, &mut wanted);
+        self.context.cloud.set_addresses(&known.status, &mut wanted);
         keep_others_resources(&known.status, &mut wanted);
         let now = wanted.conditions.clone().unwrap_or_default();
         let aged = reported_at.is_none_or(|at| at.elapsed() >= REPORT_EVERY);

@@ -9,10 +9,12 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use keelson_client::{Client, Error, Patch};
+use keelson_objects::cloud::PROVIDED_IPS;
 use serde_json::{Value, json};
 
 use super::capacity::Resources;
 use super::info;
+use crate::cloud::Cloud;
 use crate::volumes::kernel;
 
 /// What the node says of itself, apart from its conditions and images.
@@ -68,9 +70,19 @@ impl Description {
 
     /// Makes the Node, or brings labels and annotations of the one that is there up to date. Its taints are the administrator's.
     pub async fn register(&self, client: &Client, status: NodeStatus) -> Result<Node, Error> {
+        self.register_in(&Cloud::default(), client, status).await
+    }
+
+    pub(super) async fn register_in(
+        &self,
+        cloud: &Cloud,
+        client: &Client,
+        mut status: NodeStatus,
+    ) -> Result<Node, Error> {
+        cloud.set_addresses(&NodeStatus::default(), &mut status);
         let nodes = client.all::<Node>();
         let labels = self.all_labels();
-        let fresh = Node {
+        let mut fresh = Node {
             metadata: ObjectMeta {
                 name: Some(self.name.clone()),
                 labels: Some(labels.clone()),
@@ -83,6 +95,7 @@ impl Description {
             }),
             status: Some(status),
         };
+        cloud.prepare(&mut fresh, &self.ips);
         match nodes.create(&fresh).await {
             Err(error) if error.is_already_exists() => {}
             other => return other,
@@ -91,11 +104,22 @@ impl Description {
         let says = |map: &Option<BTreeMap<String, String>>, wanted: &BTreeMap<String, String>| {
             wanted.iter().all(|(key, value)| map.as_ref().and_then(|map| map.get(key)) == Some(value))
         };
-        if says(&known.metadata.labels, &labels) && says(&known.metadata.annotations, &self.annotations) {
-            return Ok(known);
+        let annotations = fresh.metadata.annotations.unwrap_or_default();
+        let mut patch = json!({});
+        if !says(&known.metadata.labels, &labels) || !says(&known.metadata.annotations, &annotations) {
+            patch["metadata"] = json!({"labels": labels, "annotations": annotations});
         }
-        let metadata = json!({"labels": labels, "annotations": self.annotations});
-        nodes.patch(&self.name, &Patch::Merge(json!({"metadata": metadata}))).await
+        if !annotations.contains_key(PROVIDED_IPS) && keelson_client::cloud::has_provider(&known) {
+            patch["metadata"]["annotations"][PROVIDED_IPS] = Value::Null;
+        }
+        match (cloud.provider_id(), known.spec.as_ref().and_then(|spec| spec.provider_id.as_deref())) {
+            (Some(given), None | Some("")) => patch["spec"] = json!({"providerID": given}),
+            (Some(given), Some(kept)) if given != kept => {
+                tracing::warn!(given, kept, "the provider ID changes only when the Node is deleted");
+            }
+            _ => {}
+        }
+        if patch == json!({}) { Ok(known) } else { nodes.patch(&self.name, &Patch::Merge(patch)).await }
     }
 }
 

@@ -33,6 +33,7 @@ macro_rules! options {
                     fencing_watchdog: None,
                     pause_containers: false,
                     pod_mtu: None,
+                    cloud: Default::default(),
                     volume_move_rate: crate::options::VOLUME_MOVE_RATE.parse().expect("it is a quantity"),
                     enforce_node_allocatable: vec!["pods".to_owned()],
                     $($field: options.$field,)*

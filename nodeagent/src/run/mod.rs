@@ -117,6 +117,7 @@ fn create_context(
     });
     context.pause_containers = options.pause_containers;
     context.max_pod_mtu = options.pod_mtu;
+    context.cloud = options.cloud.clone().into();
     Ok(context)
 }
 

@@ -10,6 +10,8 @@ pub mod address_pools;
 mod api;
 mod client;
 #[doc(hidden)]
+pub mod cloud;
+#[doc(hidden)]
 pub mod codecs;
 mod declare;
 #[doc(hidden)]

@@ -48,8 +48,7 @@ pub fn affinity(node: &Node) -> VolumeNodeAffinity {
 
 /// Returns the address by which other nodes reach the node.
 pub fn address(node: &Node) -> Option<IpAddr> {
-    let addresses = node.status.as_ref()?.addresses.as_deref()?;
-    addresses.iter().find(|address| address.type_ == "InternalIP")?.address.parse().ok()
+    crate::cloud::node_ips(node).first().copied()
 }
 
 pub fn agent_address(node: &Node) -> Option<SocketAddr> {

@@ -5,6 +5,8 @@
 
 #![forbid(unsafe_code)]
 
+#[doc(hidden)]
+pub mod cloud;
 pub mod cron;
 #[doc(hidden)]
 pub mod fencing;

@@ -10,6 +10,7 @@ mod between_nodes;
 mod bounds;
 mod configuration;
 mod conformance;
+mod custom_names;
 mod disks;
 mod explain;
 mod faults;
@@ -39,9 +40,11 @@ mod paths;
 mod pods;
 mod policies;
 mod readme;
+mod rented_machines;
 mod saved_ruleset;
 mod scraping;
 mod servers;
+mod service_cidrs;
 mod services;
 mod sharing;
 mod steady;
@@ -126,5 +129,6 @@ pub fn long() -> Vec<Scenario<World>> {
         .chain(incarnations::LONG)
         .chain([paths::LONG, store_power::LONG, tenfold::LONG])
         .chain(disks::LONG)
+        .chain([custom_names::LONG, rented_machines::LONG, service_cidrs::LONG])
         .collect()
 }

@@ -17,7 +17,7 @@ pub const SCENARIOS: [Scenario<World>; 4] = [
 ];
 
 /// A pod that only asks.
-fn client(world: &World, kubectl: &Kubectl) -> Result<()> {
+pub(super) fn client(world: &World, kubectl: &Kubectl) -> Result<()> {
     kubectl.run(&format!("run client --image={}", world.image("peer:1")?))?;
     kubectl.run("wait --for=condition=Ready pod/client --timeout=120s").map(drop)
 }
@@ -30,7 +30,7 @@ fn find(kubectl: &Kubectl, resolver: &[&str], name: &str) -> Result<Output> {
 }
 
 /// Waits until every resolver finds those addresses for a name.
-fn finds(kubectl: &Kubectl, name: &str, wanted: &BTreeSet<String>) -> Result<()> {
+pub(super) fn finds(kubectl: &Kubectl, name: &str, wanted: &BTreeSet<String>) -> Result<()> {
     for resolver in RESOLVERS {
         eventually(&format!("{name} is {wanted:?} for {}", resolver[0]), || {
             let found = find(kubectl, resolver, name)?;

@@ -97,7 +97,8 @@ pub fn agent_address(node: &Value) -> Option<(&str, u16)> {
     let status = node.sub("status");
     let addresses = status.items("addresses");
     let of_kind = |kind: &str| addresses.iter().find(|address| address.text("type") == kind);
-    let address = ["InternalIP", "ExternalIP", "Hostname"].iter().find_map(|kind| of_kind(kind))?.text("address");
+    let other = || Some(of_kind("ExternalIP").or_else(|| of_kind("Hostname"))?.text("address"));
+    let address = keelson_objects::cloud::primary_ip(node).or_else(other)?;
     let port = status.at(&["daemonEndpoints", "kubeletEndpoint"]).int("Port").and_then(|port| u16::try_from(port).ok());
     Some((address, port.filter(|port| *port > 0).unwrap_or(10250)))
 }

@@ -7,6 +7,34 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 use rand::Rng;
+use serde_json::Value;
+
+use crate::cluster::Cluster;
+use crate::fields::Fields;
+
+/// Returns the server's own ranges, and then those of the ServiceCIDRs that are `wanted`. These are read only if the iterator gets there.
+#[doc(hidden)]
+pub fn ranges(cluster: &Cluster, wanted: fn(&Value) -> bool) -> impl Iterator<Item = IpNet> {
+    let further = std::iter::once_with(move || {
+        let (all, mut found) = (cluster.snapshot("networking.k8s.io", "servicecidrs"), Vec::new());
+        let further = all.iter().flat_map(|all| all.iter()).filter(|entry| entry.name() != "kubernetes");
+        for range in further.filter_map(|entry| entry.value().ok()).filter(wanted) {
+            found.extend(range.sub("spec").strings("cidrs").filter_map(|text| text.parse::<IpNet>().ok()));
+        }
+        found
+    });
+    cluster.service_cidrs().into_iter().chain(further.flatten())
+}
+
+/// Returns true if new addresses may come from the ServiceCIDR.
+pub(super) fn is_ready(range: &Value) -> bool {
+    let metadata = range.sub("metadata");
+    let says_ready = |condition: &Value| {
+        (condition.text("type"), condition.text("status")) == ("Ready", "True")
+            && condition.int("observedGeneration").is_none_or(|checked| Some(checked) == metadata.int("generation"))
+    };
+    !metadata.present("deletionTimestamp") && range.sub("status").items("conditions").iter().any(says_ready)
+}
 
 /// Offsets into the range that services can have: neither the network's own address nor, for IPv4, its broadcast.
 /// Of a larger range only the first 2^20 are drawn from, which bounds the search for a free one; all may be chosen by hand.

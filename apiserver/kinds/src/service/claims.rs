@@ -78,12 +78,11 @@ fn check_chosen(
     errors: &mut Errors,
 ) {
     let spec = Path::root("spec");
-    let ranges = context.cluster.service_cidrs();
     for address in chosen.addresses.iter().filter(|address| !before.addresses.contains(address)) {
         let Ok(ip) = address.parse::<IpAddr>() else { continue };
         let path = spec.child("clusterIPs");
         let shown = service.sub("spec").sub("clusterIPs").clone();
-        if !ranges.iter().any(|range| addresses::belongs(*range, ip)) {
+        if !addresses::ranges(context.cluster, addresses::is_ready).any(|range| addresses::belongs(range, ip)) {
             errors.invalid(
                 &path,
                 shown,
@@ -116,11 +115,11 @@ fn allocate(context: &Context<'_>, service: &mut Value, is_port_taken: impl Fn(i
     let mut random = rand::rng();
     let spec = service.object("spec");
     if has_cluster_ip(spec) && !is_headless(spec) {
-        let ranges = context.cluster.service_cidrs();
         let mut ips = spec.items("clusterIPs").to_vec();
         for family in spec.strings("ipFamilies").skip(ips.len()) {
-            let range = ranges.iter().find(|range| families::of(range.addr()) == family);
-            match range.and_then(|range| addresses::draw(*range, &mut random, |ip| is_taken(context, ip))) {
+            let mut ranges = addresses::ranges(context.cluster, addresses::is_ready)
+                .filter(|range| families::of(range.addr()) == family);
+            match ranges.find_map(|range| addresses::draw(range, &mut random, |ip| is_taken(context, ip))) {
                 Some(address) => ips.push(json!(address)),
                 None => errors.invalid(
                     &spec_path.child("clusterIPs"),

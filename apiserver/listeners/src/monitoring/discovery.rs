@@ -50,7 +50,7 @@ struct Node {
 
 impl Node {
     fn of(node: &Value) -> Option<Node> {
-        let internal = node.sub("status").items("addresses").iter().find(|one| one.text("type") == "InternalIP")?;
+        let address = keelson_objects::cloud::primary_ip(node)?.parse().ok()?;
         let port = |pair: &str| {
             let (service, port) = pair.split_once('=')?;
             Some((
@@ -59,7 +59,7 @@ impl Node {
             ))
         };
         let ports = node.sub("metadata").sub("annotations").text(NODE_PORTS).split(',').take(OF_NODES.len());
-        Some(Node { address: internal.text("address").parse().ok()?, ports: ports.filter_map(port).collect() })
+        Some(Node { address, ports: ports.filter_map(port).collect() })
     }
 }
 

@@ -47,7 +47,8 @@ async fn sync(cluster: &Cluster) -> Result<(), StatusError> {
     // there may be many, and requests are not to wait for them
     let read = tokio::task::spawn_blocking(move || (holders(&services), address_claims(&addresses))).await;
     let ((with_addresses, with_ports), addresses) = read.map_err(StatusError::internal)?;
-    put_right(cluster, &Addresses(cluster.service_cidrs()), &with_addresses, &addresses).await?;
+    let ranges = crate::kinds::service::addresses::ranges(cluster, |_| true).collect();
+    put_right(cluster, &Addresses(ranges), &with_addresses, &addresses).await?;
     put_right(cluster, &NodePorts(cluster.node_port_range()), &with_ports, &ports).await
 }
 

@@ -161,7 +161,9 @@ impl Controller {
         let is_active = !plan.table.frontends.is_empty() || !plan.gateways.is_empty() || !addressed.is_empty();
         self.is_active.store(is_active, SeqCst);
         let (mut round, mut wanted, mut faults) = (Round::default(), <[Wanted; 3]>::default(), Faults::new());
-        let mut view = View { offers: Vec::new(), services: self.services.store(), secrets: None, config_maps: None };
+        let has_cloud = self.nodes.store().values().any(|node| keelson_client::cloud::has_provider(node));
+        let mut view =
+            View { has_cloud, offers: Vec::new(), services: self.services.store(), secrets: None, config_maps: None };
         if is_active {
             let active = memory.active.get_or_insert_with(|| self.activate());
             self.follow_needed(active, Needed::of(&plan, &policies), &mut view)?;

@@ -55,7 +55,9 @@ pub fn wanted<'a>(all: impl Iterator<Item = Address<'a>>, view: &View) -> [Wante
         }));
         let mut spec = json!({ "type": service_type, "ports": ports, "internalTrafficPolicy": "Local" });
         if service_type == "LoadBalancer" {
-            (spec["externalTrafficPolicy"], spec["allocateLoadBalancerNodePorts"]) = ("Local".into(), false.into());
+            spec["externalTrafficPolicy"] = "Local".into();
+            // A cloud's load balancer connects to node ports.
+            spec["allocateLoadBalancerNodePorts"] = view.has_cloud.into();
         }
         let is_ipv6 = view.offers.first().is_some_and(|offer| offer.internal[0].is_ipv6());
         let mut families = vec![(name.clone(), is_ipv6)];

@@ -38,8 +38,9 @@ impl Offer {
         let of = |kind: &'static str| {
             all.iter().filter(move |entry| entry.type_ == kind).filter_map(|entry| entry.address.parse::<IpAddr>().ok())
         };
-        let primary = of("InternalIP").next()?;
-        let secondary = of("InternalIP").find(|address| address.is_ipv6() != primary.is_ipv6());
+        let mut own = keelson_client::cloud::node_ips(node).into_iter();
+        let primary = own.next()?;
+        let secondary = own.find(|address| address.is_ipv6() != primary.is_ipv6());
         let internal: Vec<IpAddr> = [primary].into_iter().chain(secondary).collect();
         let outside = |own: &IpAddr| of("ExternalIP").find(|it| it.is_ipv6() == own.is_ipv6()).unwrap_or(*own);
         let external =
@@ -53,6 +54,8 @@ impl Offer {
 }
 
 pub struct View {
+    /// A node has a cloud provider.
+    pub has_cloud: bool,
     /// In the order of the nodes' names.
     pub offers: Vec<Offer>,
     pub services: Snapshot<Service>,

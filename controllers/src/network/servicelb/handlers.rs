@@ -4,7 +4,7 @@ use k8s_openapi::api::core::v1::{ConfigMap, Node, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use keelson_client::informer::{Event, Informer};
 use keelson_client::workqueue::WorkQueue;
-use keelson_client::{Cached, ObjectKey};
+use keelson_client::{Cached, ObjectKey, cloud};
 
 use super::plan;
 use super::reconcile::conflict_of;
@@ -25,8 +25,8 @@ pub async fn follow_services(services: Informer<Service>, queue: WorkQueue<Objec
     while let Some(event) = changes.next().await {
         let concerned = match event {
             Event::Applied { old: Some(old), new } => {
-                let is_same = (&old.spec, &old.status, &old.metadata.annotations)
-                    == (&new.spec, &new.status, &new.metadata.annotations);
+                let is_same = (&old.spec, &old.status, &old.metadata.annotations, &old.metadata.finalizers)
+                    == (&new.spec, &new.status, &new.metadata.annotations, &new.metadata.finalizers);
                 (plan::has_claims(&old) || plan::has_claims(&new)) && !is_same
             }
             Event::Applied { old: None, new: service } | Event::Deleted(service) => plan::has_claims(&service),
@@ -51,6 +51,7 @@ pub async fn follow_nodes(nodes: Informer<Node>, services: Informer<Service>, qu
         let concerned = match event {
             Event::Applied { old, new } => {
                 old.as_deref().and_then(plan::offer) != plan::offer(&new)
+                    || old.as_deref().is_some_and(cloud::has_provider) != cloud::has_provider(&new)
                     || old.as_deref().map(plan::gateway_sockets).unwrap_or_default() != plan::gateway_sockets(&new)
             }
             Event::Deleted(_) | Event::Resync => true,

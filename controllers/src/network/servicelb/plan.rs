@@ -13,6 +13,9 @@ use keelson_routing::published;
 use crate::network::backends;
 use crate::objects::{meta, nodes};
 
+/// Upstream's service controller, which runs in a cloud's controller manager, puts this on each Service that it takes.
+const CLOUD_FINALIZER: &str = "service.kubernetes.io/load-balancer-cleanup";
+
 /// Why a Service has no addresses.
 #[derive(Debug, Eq, PartialEq, thiserror::Error)]
 pub enum Rejection {
@@ -26,6 +29,13 @@ pub fn is_served(service: &Service) -> bool {
         spec.type_.as_deref() == Some("LoadBalancer")
             && spec.load_balancer_class.as_deref().is_none_or(|class| class == CLASS)
     })
+}
+
+/// Returns true if a cluster with a cloud provider leaves the Service to that. Some providers have no load balancers, so pools serve
+/// the Services that the cloud has not taken.
+pub fn is_for_cloud(service: &Service, has_pools: bool) -> bool {
+    let is_taken = service.metadata.finalizers.iter().flatten().any(|name| name == CLOUD_FINALIZER);
+    is_for_pools(service) && (is_taken || !has_pools)
 }
 
 /// Whether it asks for more than the API server allocates.

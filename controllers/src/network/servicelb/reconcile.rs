@@ -11,7 +11,7 @@ use keelson_claims::service::CONFLICT;
 use keelson_client::address_pools::{self, Pools};
 use keelson_client::events::EventRecorder;
 use keelson_client::informer::Informer;
-use keelson_client::{Client, ObjectKey, Patch, reference};
+use keelson_client::{Client, ObjectKey, Patch, cloud, reference};
 use parking_lot::Mutex;
 use serde_json::{Map, Value, json};
 
@@ -43,6 +43,12 @@ struct Inputs {
 struct Decisions {
     assignments: pools::Assignments,
     rivals: Rivals,
+    /// A node has a cloud provider.
+    has_cloud: bool,
+}
+
+fn is_ours(service: &Service, pools: &Pools, has_cloud: bool) -> bool {
+    plan::is_served(service) && !(has_cloud && plan::is_for_cloud(service, !pools.is_empty()))
 }
 
 /// The message of the Service's condition, if it has that.
@@ -91,11 +97,13 @@ impl Balancers {
             let of_nodes: HashSet<IpAddr> = of_nodes.filter_map(|one| one.address.parse().ok()).collect();
             let reserved: BTreeSet<IpAddr> = of_nodes.iter().copied().chain(api_address).collect();
             let all = || services.values().map(Arc::as_ref);
-            let pooled = all().filter(|one| !pools.is_empty() && plan::is_served(one) && plan::is_for_pools(one));
+            let has_cloud = nodes.values().any(|node| cloud::has_provider(node));
+            let pooled =
+                all().filter(|one| !pools.is_empty() && is_ours(one, pools, has_cloud) && plan::is_for_pools(one));
             let assignments = pools::assign(pools, &reserved, pooled);
             let of_gateway = nodes.values().flat_map(|node| plan::gateway_sockets(node)).collect();
-            let rivals = Rivals::of(all(), pools, of_nodes).beside_gateway(of_gateway);
-            (inputs, Arc::new(Decisions { assignments, rivals }))
+            let rivals = Rivals::of(all(), pools, has_cloud, of_nodes).beside_gateway(of_gateway);
+            (inputs, Arc::new(Decisions { assignments, rivals, has_cloud }))
         });
         decisions.clone()
     }
@@ -109,10 +117,15 @@ impl Balancers {
     }
 
     /// The addresses that it is to have, and the first of its claims that another Service has.
-    fn plan(&self, key: &ObjectKey, service: &Service, pools: &Pools) -> (Result<Vec<IpAddr>, String>, Option<Taken>) {
-        let decisions = self.decisions(pools);
-        let Decisions { assignments, rivals } = &*decisions;
-        if !plan::is_served(service) {
+    fn plan(
+        &self,
+        key: &ObjectKey,
+        service: &Service,
+        pools: &Pools,
+        decisions: &Decisions,
+    ) -> (Result<Vec<IpAddr>, String>, Option<Taken>) {
+        let Decisions { assignments, rivals, has_cloud } = decisions;
+        if !is_ours(service, pools, *has_cloud) {
             return (Ok(Vec::new()), rivals.any(key, &[]));
         }
         if !pools.is_empty() && plan::is_for_pools(service) {
@@ -156,22 +169,22 @@ impl Reconciler for Balancers {
                 self.events.warning(&about, "SyncLoadBalancerFailed", format!("Error syncing load balancer: {why}"));
             }
         };
-        let (planned, conflict, has_pools) = match Pools::of(&self.pool_config) {
-            Ok(pools) => {
-                let (planned, conflict) = self.plan(key, &service, &pools);
-                (planned, conflict.or_else(|| self.decisions(&pools).rivals.at_gateway(key)), !pools.is_empty())
-            }
+        let pools = match Pools::of(&self.pool_config) {
+            Ok(pools) => pools,
             // A typing mistake takes no address away.
             Err(invalid) => {
                 fail(&format!("the ConfigMap kube-system/load-balancer-pools is invalid: {invalid}"));
                 return Ok(None);
             }
         };
+        let (decisions, has_pools) = (self.decisions(&pools), !pools.is_empty());
+        let (planned, conflict) = self.plan(key, &service, &pools, &decisions);
+        let conflict = conflict.or_else(|| decisions.rivals.at_gateway(key));
         let has_failed = planned.is_err();
         let planned = planned.inspect_err(|rejection| fail(rejection)).unwrap_or_default();
         let wanted: Vec<String> = planned.iter().map(ToString::to_string).collect();
         let (present, conflict) = (plan::present(&service), conflict.map(|taken| taken.to_string()));
-        let (moves, mut status) = (is_served && wanted != present, Map::new());
+        let (moves, mut status) = (is_ours(&service, &pools, decisions.has_cloud) && wanted != present, Map::new());
         if moves {
             status.insert("loadBalancer".to_owned(), json!({ "ingress": plan::ingress(&wanted) }));
         }

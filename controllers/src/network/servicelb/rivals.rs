@@ -37,7 +37,12 @@ fn taken(what: String, loser: &ObjectKey, owner: &ObjectKey) -> Option<Taken> {
 
 impl Rivals {
     /// Services that are being deleted count too: the proxies serve them until they are gone.
-    pub fn of<'a>(services: impl Iterator<Item = &'a Service>, pools: &Pools, of_nodes: HashSet<IpAddr>) -> Rivals {
+    pub fn of<'a>(
+        services: impl Iterator<Item = &'a Service>,
+        pools: &Pools,
+        has_cloud: bool,
+        of_nodes: HashSet<IpAddr>,
+    ) -> Rivals {
         let mut rivals = Rivals {
             claims: BTreeMap::new(),
             by_address: HashMap::new(),
@@ -46,7 +51,7 @@ impl Rivals {
             of_gateway: HashSet::new(),
         };
         for service in services {
-            let claims = Claims::of(service, !pools.is_empty(), |address| pools.contains(None, address));
+            let claims = Claims::of(service, has_cloud || !pools.is_empty(), |address| pools.contains(None, address));
             if claims.ports.is_empty() {
                 continue;
             }
@@ -148,7 +153,7 @@ mod tests {
     /// What each is told.
     fn told(services: [&Value; 2]) -> [String; 2] {
         let services = services.map(|it| serde_json::from_value::<Service>(it.clone()).expect("a Service"));
-        let rivals = Rivals::of(services.iter(), &Pools::default(), [NODE.parse().expect("an address")].into());
+        let rivals = Rivals::of(services.iter(), &Pools::default(), false, [NODE.parse().expect("an address")].into());
         services.map(|it| rivals.any(&key_of(&it.metadata), &[]).map(|it| it.to_string()).unwrap_or_default())
     }
 

@@ -38,6 +38,8 @@ pub const FLAGS: [&str; 21] = [
 /// Each is a mapping of that component's flags.
 pub const COMPONENTS: [&str; 7] =
     ["apiserver", "controllers", "gateway", "nodeagent", "nodeproxy", "raftstore", "scheduler"];
+/// Keys that are flags of the node agent. They describe the machine, so they may also stand beside `node-ip`.
+const OF_AGENT: [&str; 3] = ["cloud-provider", "node-external-ip", "provider-id"];
 const MAPPINGS: [&str; 4] = ["node-labels", "proxy", "registry-mirrors", "runtimes"];
 const OTHERS: [&str; 3] = ["insecure-registries", "node-taints", "token"];
 const PROXY: [&str; 3] = ["http", "https", "no-proxy"];
@@ -191,12 +193,13 @@ impl Config {
 /// An entry for each key of a mapping; any other stays as it is.
 fn split(whole: Entry, source: &str) -> Result<Vec<Entry>> {
     let key = whole.key.as_str();
-    let all = [&FLAGS[..], &COMPONENTS, &MAPPINGS, &OTHERS].concat();
+    let all = [&FLAGS[..], &COMPONENTS, &MAPPINGS, &OF_AGENT, &OTHERS].concat();
     if !all.contains(&key) {
         return Err(unknown(&whole, key, &all));
     }
     match (&whole.value, COMPONENTS.contains(&key) || MAPPINGS.contains(&key)) {
         (Value::Object(_), false) => Err(whole.error(format!("{key} takes a value or a list, not a mapping"))),
+        _ if OF_AGENT.contains(&key) => Ok(vec![Entry { key: "nodeagent".to_owned(), name: key.to_owned(), ..whole }]),
         (_, false) => Ok(vec![whole]),
         (Value::Null, true) => Ok(Vec::new()),
         (Value::Object(mapping), true) => {

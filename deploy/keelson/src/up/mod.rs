@@ -121,6 +121,7 @@ pub async fn serve(layout: &Layout, cluster: &Cluster, facts: &Facts, progress: 
     }
     second_family::publish(&api::client(layout)?, cluster).await;
     node_metadata::apply(&api::client(layout)?, cluster).await;
+    waiting::mention_uninitialized(cluster, &api::client(layout)?).await;
     Ok(())
 }
 
@@ -155,6 +156,7 @@ async fn wait_for_nodes(layout: &Layout, cluster: &Cluster) -> Result<()> {
 pub async fn work(layout: &Layout, cluster: &Cluster, progress: &mut Progress) -> Result<()> {
     rollout::guarded(layout, cluster, start_worker(layout, cluster, progress)).await?;
     node_metadata::apply(&api::client(layout)?, cluster).await;
+    waiting::mention_uninitialized(cluster, &api::client(layout)?).await;
     say!("\nThis machine is the node {} of the cluster.\n", cluster.node_names()[0]);
     Ok(())
 }

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Node;
-use keelson_cli::{Error, Result};
+use keelson_cli::{Error, Result, say};
 use keelson_client::Client;
+use keelson_objects::cloud::UNINITIALIZED_TAINT;
 use keelson_supervisor::api::{is_ready, nodes, ready_condition};
 use keelson_supervisor::cluster::{Cluster, Layout, Part};
 use keelson_supervisor::incarnation::{self, superseded};
@@ -90,6 +91,15 @@ pub async fn wait_until_ready(layout: &Layout, cluster: &Cluster, client: &Clien
     };
     let ready = timeout(READY_LIMIT, ready).await;
     ready.map_err(|_| late(layout, "not Ready", READY_LIMIT, &waiting.join(", ")))
+}
+
+/// A cloud's controller manager is not waited for, because it may be installed through the API afterwards.
+pub async fn mention_uninitialized(cluster: &Cluster, client: &Client) {
+    let Some(name) = cluster.node_names().into_iter().next() else { return };
+    let Ok(Ok(node)) = timeout(Duration::from_secs(2), client.all::<Node>().get(&name)).await else { return };
+    if node.spec.iter().flat_map(|spec| spec.taints.iter().flatten()).any(|taint| taint.key == UNINITIALIZED_TAINT) {
+        say!("\nThe node {name} gets pods once the cloud's controller manager has initialized it.");
+    }
 }
 
 fn late(layout: &Layout, what: &str, limit: Duration, details: &str) -> Error {

@@ -23,7 +23,8 @@ pub struct Wanted {
 impl Wanted {
     /// `own` are this node's addresses.
     pub fn of(service: &Service, plan: Plan, pools: &Pools, own: &BTreeSet<IpAddr>) -> Wanted {
-        let claims = service::Claims::of(service, !pools.is_empty(), |address| pools.contains(None, address));
+        let has_own_address = plan.is_in_cloud || !pools.is_empty();
+        let claims = service::Claims::of(service, has_own_address, |address| pools.contains(None, address));
         let rank = |frontend: &Frontend| {
             let port = (frontend.protocol.name().to_owned(), frontend.port);
             claims.rank(frontend.address, own.contains(&frontend.address), &port)

@@ -123,7 +123,9 @@ impl Exposure {
 
 /// Keeps of a Node what the proxy reads.
 pub fn slim(node: &mut Node) {
-    node.metadata.annotations = None;
+    let provided =
+        node.metadata.annotations.take().and_then(|mut all| all.remove_entry(keelson_objects::cloud::PROVIDED_IPS));
+    node.metadata.annotations = provided.map(|entry| [entry].into());
     node.metadata.managed_fields = None;
     node.spec = node.spec.take().map(|spec| NodeSpec {
         pod_cidrs: spec.pod_cidrs,

@@ -16,6 +16,7 @@ mod metrics;
 mod nodes;
 mod planner;
 mod proxy;
+mod ranges;
 mod same_bridge;
 mod table;
 mod tables;

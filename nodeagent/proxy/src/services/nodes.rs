@@ -67,6 +67,11 @@ pub fn addresses(node: &Node) -> impl Iterator<Item = IpAddr> {
     listed.filter_map(|one| one.address.parse().ok())
 }
 
+pub fn external_addresses(node: &Node) -> Vec<IpAddr> {
+    let listed = node.status.iter().flat_map(|status| status.addresses.iter().flatten());
+    listed.filter(|one| one.type_ == "ExternalIP").filter_map(|one| one.address.parse().ok()).collect()
+}
+
 fn held_by(node: &Node) -> Vec<Held> {
     let subnets = node.spec.iter().flat_map(|spec| spec.pod_cidrs.iter().flatten());
     let subnets = subnets.filter_map(|subnet| subnet.parse::<IpNet>().ok());

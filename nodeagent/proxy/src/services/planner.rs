@@ -26,6 +26,9 @@ pub struct Node {
     pub addresses: Vec<IpAddr>,
     /// Services at these addresses are served by the proxy itself.
     pub dns: Vec<IpAddr>,
+    /// The external addresses in the node's status. A NAT may stand between these and `addresses`.
+    pub external: Vec<IpAddr>,
+    pub has_cloud_provider: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -34,6 +37,8 @@ pub struct Plan {
     /// The frontends that the Service chose itself, by `externalIPs` or its status. The API server has allocated the others.
     pub chosen: BTreeSet<Frontend>,
     pub health_check: Option<HealthCheck>,
+    /// A load balancer without a class is the cloud's, and does not claim its ports on the nodes.
+    pub is_in_cloud: bool,
 }
 
 /// By which load balancers learn whether to send anything to this node.
@@ -53,7 +58,7 @@ impl HealthCheck {
 }
 
 pub fn plan(service: &Service, slices: &[&EndpointSlice], node: &Node) -> Plan {
-    let mut plan = Plan::default();
+    let mut plan = Plan { is_in_cloud: node.has_cloud_provider, ..Plan::default() };
     let Some(spec) = &service.spec else { return plan };
     let cluster_ips = cluster_ips(spec);
     let labels = service.metadata.labels.as_ref();
@@ -62,7 +67,11 @@ pub fn plan(service: &Service, slices: &[&EndpointSlice], node: &Node) -> Plan {
         return plan;
     }
     let external_ips = addresses(spec.external_ips.iter().flatten());
-    let balancer_ips = balancer_ips(service, spec);
+    let mut balancer_ips = balancer_ips(service, spec);
+    if node.external.iter().any(|address| balancer_ips.contains(address)) {
+        // Packets for the public address arrive with the private one.
+        balancer_ips.extend(&node.addresses);
+    }
     let is_proxied =
         |slice: &&EndpointSlice| slice.metadata.labels.as_ref().is_none_or(|all| !all.contains_key(HEADLESS));
     let slices = slices.iter().copied().filter(is_proxied);

@@ -69,6 +69,7 @@ pub async fn run(context: Context) -> Result<(), BoxError> {
             locality: Locality { node: context.node.clone(), zone: String::new() },
             addresses: context.options.node_ip.clone(),
             dns: context.options.cluster_dns.clone(),
+            ..Default::default()
         },
         waiting: BTreeSet::new(),
         retry: None,
@@ -252,8 +253,11 @@ impl Proxy {
         self.virtual_ips.set_node(node.as_deref());
         let labels = node.as_ref().and_then(|node| node.metadata.labels.as_ref());
         let zone = labels.and_then(|labels| labels.get(ZONE)).cloned().unwrap_or_default();
-        if zone != self.node.locality.zone {
-            self.node.locality.zone = zone;
+        let external = node.as_deref().map(nodes::external_addresses).unwrap_or_default();
+        let has_provider = node.as_deref().is_some_and(keelson_client::cloud::has_provider);
+        let known = &mut self.node;
+        if zone != known.locality.zone || external != known.external || has_provider != known.has_cloud_provider {
+            (known.locality.zone, known.external, known.has_cloud_provider) = (zone, external, has_provider);
             self.queue_all();
         }
     }
@@ -289,9 +293,7 @@ impl Proxy {
     }
 
     fn service_ranges(&self) -> BTreeSet<IpNet> {
-        let store = self.ranges.store();
-        let ranges = store.values().filter_map(|range| range.spec.as_ref()?.cidrs.as_ref()).flatten();
-        ranges.filter_map(|range| range.parse().ok()).collect()
+        self.ranges.store().values().flat_map(|range| super::ranges::in_use(range)).collect()
     }
 
     fn own_addresses(&self) -> BTreeSet<IpAddr> {

@@ -5,6 +5,9 @@
 //! (VXLAN-GPE): one device for all nodes, and each route says where its packets are sent, so nothing else has to be kept for
 //! a node. The tunnel runs between the nodes' first addresses and carries both families, so pods have the second family also
 //! where their nodes lack it.
+//!
+//! A cloud's network drops packets from addresses that it does not know, so a node with a cloud provider takes the tunnel. Once the
+//! cloud's route controller has made routes to both nodes of a pair, they need no route of ours.
 
 mod error;
 mod kernel;
@@ -16,6 +19,7 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
+use keelson_client::cloud;
 
 pub use error::Error;
 pub use kernel::Kernel;
@@ -84,19 +88,24 @@ pub(super) struct Origin {
     ips: Vec<IpAddr>,
     uplinks: Vec<Uplink>,
     wants_tunnels: bool,
+    is_routed_by_cloud: bool,
 }
 
 impl Origin {
     pub fn new(own: Option<&Node>, ips: &[IpAddr], uplinks: &[Uplink]) -> Origin {
-        Origin { ips: ips.to_vec(), uplinks: uplinks.to_vec(), wants_tunnels: own.is_some_and(wants_tunnels) }
+        Origin {
+            ips: ips.to_vec(),
+            uplinks: uplinks.to_vec(),
+            wants_tunnels: own.is_some_and(wants_tunnels),
+            is_routed_by_cloud: own.is_some_and(is_routed_by_cloud),
+        }
     }
 
     pub fn ways_to(&self, node: &Node) -> Ways {
-        let addresses = node.status.iter().flat_map(|status| status.addresses.iter().flatten());
-        let internal: Vec<IpAddr> = addresses
-            .filter(|address| address.type_ == "InternalIP")
-            .filter_map(|address| address.address.parse().ok())
-            .collect();
+        if self.is_routed_by_cloud && is_routed_by_cloud(node) {
+            return Ways::new();
+        }
+        let internal = cloud::node_ips(node);
         // A node at our own address is this machine under another name: there is no way to route to it.
         if internal.iter().any(|ip| self.ips.contains(ip)) {
             return Ways::new();
@@ -112,7 +121,18 @@ impl Origin {
     }
 }
 
+fn is_routed_by_cloud(node: &Node) -> bool {
+    let mut conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    cloud::has_provider(node)
+        && !has_tunnel_label(node)
+        && conditions.any(|it| it.type_ == "NetworkUnavailable" && it.reason.as_deref() == Some("RouteCreated"))
+}
+
 fn wants_tunnels(node: &Node) -> bool {
+    has_tunnel_label(node) || cloud::has_provider(node)
+}
+
+fn has_tunnel_label(node: &Node) -> bool {
     node.metadata.labels.as_ref().and_then(|labels| labels.get(TUNNEL_LABEL)).is_some_and(|value| value == "always")
 }
 

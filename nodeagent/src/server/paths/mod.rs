@@ -95,9 +95,8 @@ impl NodeService {
 }
 
 fn belongs_to(node: &Node, layer: Layer, ip: IpAddr) -> bool {
-    let mut addresses = node.status.iter().flat_map(|status| status.addresses.iter().flatten());
     match layer {
-        Layer::Port | Layer::Node => addresses.any(|it| it.type_ == "InternalIP" && it.address.parse() == Ok(ip)),
+        Layer::Port | Layer::Node => keelson_client::cloud::node_ips(node).contains(&ip),
         Layer::Route | Layer::Pod => routes::subnets(node).iter().any(|subnet| subnet.contains(&ip)),
     }
 }

@@ -28,7 +28,7 @@ causes! {
         "connect on a node that has one ({with}), run one on each node, or set the policy to Cluster";
     NoAddress(recorded: String): ("{this} has no external address{}", after(": ", recorded)),
         "use a port or an address that is free, have an administrator add addresses to the ConfigMap kube-system/load-balancer-pools, \
-         or check the controller of its loadBalancerClass";
+         or check the controller of its loadBalancerClass or of the cloud";
     AddressTaken(recorded: String): "{this} does not get all that it asks for: {recorded}", "choose another port or address";
     StickyClients(pod: Ref) as Unbalanced [Advisory]:
         "the sessionAffinity ClientIP of {this} keeps each client address on one pod, so only {pod} gets traffic",

@@ -7,6 +7,7 @@ fn node() -> Node {
         locality: Locality { node: "here".to_owned(), zone: String::new() },
         addresses: vec![[172, 30, 0, 2].into(), "fd00:30::2".parse().expect("an address")],
         dns: vec![[10, 96, 0, 10].into()],
+        ..Node::default()
     }
 }
 
