@@ -17,7 +17,7 @@ use crate::volumes::{
     volumeoperation, volumesnapshot,
 };
 use crate::workloads::{
-    configrollout, cronjob, daemonset, deployment, disruption, horizontalpodautoscaler, job, replicaset,
+    configrollout, cronjob, daemonset, deployment, devicetaints, disruption, horizontalpodautoscaler, job, replicaset,
     replicationcontroller, resourceclaim, statefulset, ttlafterfinished,
 };
 
@@ -59,6 +59,7 @@ const ENTRIES: &[Entry] = &[
     attachdetach::ENTRY,
     ephemeralvolume::ENTRY,
     resourceclaim::ENTRY,
+    devicetaints::ENTRY,
     storageprotection::CLAIMS,
     storageprotection::VOLUMES,
 ];

@@ -33,6 +33,9 @@ use crate::volumes::tokens::Tokens;
 pub struct Context {
     inner: Arc<Parts>,
     pub(crate) devices: Arc<Devices>,
+    pub(crate) cpus: Arc<crate::cpus::Manager>,
+    /// The bytes of swap that pods share. It is zero under `NoSwap`.
+    pub(crate) swap_for_pods: i64,
     /// Of pods that device plugins rejected, after they were admitted.
     pub(crate) late_rejections: Arc<Mutex<Rejections>>,
     pub(crate) lease_gate: Arc<LeaseGate>,
@@ -82,6 +85,8 @@ impl Context {
         Context {
             inner: Arc::new(parts),
             devices,
+            cpus: Arc::default(),
+            swap_for_pods: 0,
             late_rejections: Arc::default(),
             lease_gate: Arc::default(),
             provision: Arc::default(),

@@ -27,6 +27,7 @@ const FIELDS: &[(&str, &str)] = &[
     ("containerLogMaxFiles", "container-log-max-files"),
     ("containerLogMaxSize", "container-log-max-size"),
     ("containerRuntimeEndpoint", "container-runtime-endpoint"),
+    ("cpuManagerPolicy", "cpu-manager-policy"),
     ("enforceNodeAllocatable", "enforce-node-allocatable"),
     ("evictionMaxPodGracePeriod", "eviction-max-pod-grace-period"),
     ("evictionPressureTransitionPeriod", "eviction-pressure-transition-period"),
@@ -43,6 +44,7 @@ const FIELDS: &[(&str, &str)] = &[
     ("podPidsLimit", "pod-max-pids"),
     ("port", "port"),
     ("providerID", "provider-id"),
+    ("reservedSystemCPUs", "reserved-cpus"),
     ("resolvConf", "resolv-conf"),
     ("seccompDefault", "seccomp-default"),
     ("shutdownGracePeriod", "shutdown-grace-period"),
@@ -59,6 +61,7 @@ const MET: &[&str] = &[
     "authorization",
     "cgroupDriver",
     "contentType",
+    "cpuManagerReconcilePeriod",
     "eventBurst",
     "eventRecordQPS",
     "failSwapOn",
@@ -149,6 +152,9 @@ fn flags(path: &Path, document: &Value, mut warn: impl FnMut(String)) -> Result<
             }
             "evictionHard" => flags.push(format!("--eviction-hard={}", pairs(value, "<"))),
             "evictionSoft" => flags.push(format!("--eviction-soft={}", pairs(value, "<"))),
+            "memorySwap" if matches!(value["swapBehavior"].as_str(), Some("NoSwap" | "LimitedSwap")) => {
+                flags.push(format!("--swap-behavior={}", text(&value["swapBehavior"])));
+            }
             "registerWithTaints" => {
                 let taints = value.as_array().into_iter().flatten().map(|taint| {
                     let part = |name: &str| taint.get(name).and_then(Value::as_str).unwrap_or_default().to_owned();

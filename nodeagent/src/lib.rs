@@ -4,6 +4,7 @@ mod backups;
 mod cloud;
 pub mod context;
 mod copiers;
+mod cpus;
 mod cri;
 pub mod csi;
 mod damage;

@@ -125,6 +125,15 @@ pub struct Options {
     /// Resources reserved for the cluster's own components, e.g. cpu=100m,memory=200Mi.
     #[arg(long, value_delimiter = ',')]
     pub kube_reserved: Vec<String>,
+    /// CPUs that no pod gets for itself, e.g. 0-1. Their number replaces cpu in --kube-reserved and --system-reserved.
+    #[arg(long, value_name = "LIST", value_parser = crate::cpus::list::parse)]
+    pub reserved_cpus: Option<crate::cpus::list::CpuSet>,
+    /// With "static", a container of a Guaranteed pod that requests whole CPUs gets them for itself.
+    #[arg(long, default_value = "none", value_parser = ["none", "static"])]
+    pub cpu_manager_policy: String,
+    /// With "LimitedSwap", the containers of Burstable pods may swap in proportion to their memory requests (cgroup v2).
+    #[arg(long, default_value = "NoSwap", value_parser = ["NoSwap", "LimitedSwap"])]
+    pub swap_behavior: String,
     /// Memory for --kube-reserved if neither that nor --system-reserved names any; at most a quarter of the machine's.
     #[arg(long, value_name = "QUANTITY")]
     pub default_reserved_memory: Option<Quantity>,
@@ -307,6 +316,9 @@ impl Options {
         let care = json!({
             "systemReserved": map(&self.system_reserved, '='),
             "kubeReserved": map(&self.kube_reserved, '='),
+            "reservedSystemCPUs": self.reserved_cpus.as_ref().map(crate::cpus::list::text),
+            "cpuManagerPolicy": self.cpu_manager_policy,
+            "memorySwap": {"swapBehavior": self.swap_behavior},
             "enforceNodeAllocatable": self.enforce_node_allocatable,
             "evictionHard": map(&self.eviction_hard, '<'),
             "evictionSoft": map(&self.eviction_soft, '<'),

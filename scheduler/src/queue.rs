@@ -319,6 +319,7 @@ fn affects_scheduling(old: &PodInfo, new: &PodInfo) -> bool {
     old.labels() != new.labels()
         || old.requests != new.requests
         || old.resource_claims() != new.resource_claims()
+        || old.device_classes() != new.device_classes()
         || old.spec().tolerations != new.spec().tolerations
         || old.spec().node_selector != new.spec().node_selector
         || old.spec().affinity != new.spec().affinity

@@ -149,6 +149,9 @@ async fn schedule(
     tokio::spawn(feed(caches.devices.classes.subscribe(), inbox.clone(), shutdown.clone(), Message::DeviceClasses));
     tokio::spawn(feed(caches.devices.slices.subscribe(), inbox.clone(), shutdown.clone(), Message::ResourceSlices));
     tokio::spawn(feed(caches.devices.claims.subscribe(), inbox.clone(), shutdown.clone(), Message::ResourceClaims));
+    tokio::spawn(feed(caches.devices.rules.subscribe(), inbox.clone(), shutdown.clone(), |_| {
+        Message::DeviceTaintRules
+    }));
     tokio::spawn(feed(pods, inbox.clone(), shutdown.clone(), Message::Pods));
     tokio::select! {
         () = supervised!("scheduler-turns", give_turns(&inbox, &turns.now, &mut next_turn, &mut heard, shutdown)) => {}

@@ -56,6 +56,7 @@ pub(crate) enum Message {
     Capacities(Vec<ObjectKey>),
     Budgets(Vec<ObjectKey>),
     DeviceClasses(Vec<ObjectKey>),
+    DeviceTaintRules,
     ResourceSlices(Vec<ObjectKey>),
     ResourceClaims(Vec<ObjectKey>),
     /// A pod's ResourceClaims were written, or could not be.
@@ -270,7 +271,7 @@ impl Scheduler {
         let pod = PodInfo::new(pod);
         let profile = self.profiles.get(pod.scheduler_name()).filter(|_| pod.node_name().is_none());
         Arc::new(match profile {
-            Some(profile) => pod.under(profile),
+            Some(profile) => pod.under(profile).with_classes(&self.cluster.devices),
             None => pod,
         })
     }
@@ -343,7 +344,11 @@ impl Actor for Scheduler {
             Message::DriverNodes(keys) => keys.iter().for_each(|key| self.take_driver_node(key, &mut changes)),
             Message::Capacities(keys) => keys.iter().for_each(|key| self.take_capacity(key, &mut changes)),
             Message::Budgets(keys) => keys.iter().for_each(|key| self.take_budget(key)),
-            Message::DeviceClasses(keys) => self.take_device_classes(&keys),
+            Message::DeviceClasses(keys) => {
+                self.take_device_classes(&keys);
+                self.look_up_classes_again(&mut changes);
+            }
+            Message::DeviceTaintRules => self.take_taint_rules(),
             Message::ResourceSlices(keys) => self.take_slices(&keys),
             Message::ResourceClaims(keys) => self.take_resource_claims(&keys),
             Message::Allocated { pod, attempts, writes } => self.allocated(pod, attempts, writes, &mut changes),

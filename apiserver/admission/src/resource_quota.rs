@@ -15,7 +15,7 @@ use super::{assumed, forbidden};
 use crate::cache::{Entry, encode};
 use crate::pipeline::{Attributes, Extras, Operation, Plugin};
 use crate::quota::RESOURCE;
-use crate::quota::charge::{Purchase, charge};
+use crate::quota::charge::{Purchase, charge_in};
 use crate::registry::Kind;
 use crate::storage::ExtraOperation;
 
@@ -81,7 +81,8 @@ fn pay(attributes: &Attributes<'_>, quota: &Arc<Entry>) -> Result<Option<ExtraOp
         old: attributes.old_object,
         now: Timestamp::now(),
     };
-    let charged = charge(&quota.value()?, &purchase).map_err(|why| forbidden(attributes, why))?;
+    let charged =
+        charge_in(attributes.cluster, &quota.value()?, &purchase).map_err(|why| forbidden(attributes, why))?;
     Ok(charged.map(|charged| ExtraOperation::Update {
         key: kind.storage_key(quota.namespace(), quota.name()),
         revision: quota.revision(),

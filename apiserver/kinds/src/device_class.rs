@@ -6,7 +6,7 @@ use serde_json::Value;
 use crate::fields::Fields;
 use crate::registry::{Context, Kind, Strategy};
 use crate::validation::devices::{MAX_LIST_ITEMS, configuration, selector};
-use crate::validation::{Errors, Path, lists};
+use crate::validation::{Errors, Path, lists, names, quantities};
 
 pub fn kind() -> Kind {
     Kind::new("resource.k8s.io", "v1", "DeviceClass", "deviceclasses")
@@ -22,6 +22,11 @@ impl Strategy for ClassStrategy {
         let (spec, path, mut errors) = (class.sub("spec"), Path::root("spec"), Errors::new());
         lists::each(spec, "selectors", MAX_LIST_ITEMS, &path, &mut errors, &selector);
         lists::each(spec, "config", MAX_LIST_ITEMS, &path, &mut errors, &configuration);
+        if let Some(name) = spec.sub("extendedResourceName").as_str()
+            && !(quantities::is_extended(name) && names::qualified_name(&format!("requests.{name}")).is_empty())
+        {
+            errors.invalid(&path.child("extendedResourceName"), name, "must be a valid extended resource name");
+        }
         errors.into_vec()
     }
 }

@@ -24,6 +24,7 @@ pub mod custom_resource_definition;
 mod daemon_set;
 mod deployment;
 mod device_class;
+mod device_taint_rule;
 mod endpoint_slice;
 pub mod endpoints;
 mod event;
@@ -107,6 +108,7 @@ pub fn all() -> Vec<Kind> {
         daemon_set::kind(),
         deployment::kind(),
         device_class::kind(),
+        device_taint_rule::kind(),
         endpoint_slice::kind(),
         endpoints::kind(),
         event::kind(),

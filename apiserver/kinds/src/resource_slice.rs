@@ -4,12 +4,14 @@ use keelson_objects::field::FieldError;
 use serde_json::Value;
 
 use super::pod::placement;
-use crate::fields::Fields;
+use crate::fields::{Fields, FieldsMut};
 use crate::registry::{Cell, Column, Context, Kind, Strategy, at};
 use crate::tables::cells;
-use crate::validation::{Errors, Path, devices, lists, names};
+use crate::validation::{Errors, Path, devices, lists, meta, names};
 
 const MAX_DEVICES: usize = 128;
+const MAX_TAINTS: usize = 16;
+const MAX_BINDING_CONDITIONS: usize = 4;
 
 pub fn kind() -> Kind {
     Kind::new("resource.k8s.io", "v1", "ResourceSlice", "resourceslices")
@@ -28,12 +30,23 @@ pub fn kind() -> Kind {
         ])
         .selectable_field("spec.nodeName", |slice| slice.sub("spec").text("nodeName").to_owned())
         .selectable_field("spec.driver", |slice| slice.sub("spec").text("driver").to_owned())
+        .selectable_field("spec.pool.name", |slice| slice.at(&["spec", "pool"]).text("name").to_owned())
         .strategy(SliceStrategy)
 }
 
 struct SliceStrategy;
 
 impl Strategy for SliceStrategy {
+    fn prepare_for_create(&self, context: &Context<'_>, slice: &mut Value) {
+        for device in slice.object("spec").items_mut("devices") {
+            device.items_mut("taints").iter_mut().for_each(|taint| taint.put_if_absent("timeAdded", context.now));
+        }
+    }
+
+    fn prepare_for_update(&self, context: &Context<'_>, slice: &mut Value, _old: &Value) {
+        self.prepare_for_create(context, slice);
+    }
+
     fn validate(&self, _context: &Context<'_>, slice: &Value) -> Vec<FieldError> {
         let (spec, path, mut errors) = (slice.sub("spec"), Path::root("spec"), Errors::new());
         names::csi_driver(spec.text("driver"), &path.child("driver"), &mut errors);
@@ -84,6 +97,19 @@ fn nodes(spec: &Value, path: &Path, errors: &mut Errors) {
 fn device(device: &Value, path: &Path, errors: &mut Errors) {
     const ONE: &str = "exactly one value must be specified";
     devices::label(device, "name", path, errors);
+    lists::each(device, "taints", MAX_TAINTS, path, errors, &devices::taint);
+    let (awaited, failures) = ("bindingConditions", "bindingFailureConditions");
+    for (field, other) in [(awaited, failures), (failures, awaited)] {
+        lists::each(device, field, MAX_BINDING_CONDITIONS, path, errors, &|name, path, errors| {
+            meta::label_name(name.as_str().unwrap_or_default(), path, errors);
+            if field == failures && device.items(other).contains(name) {
+                errors.invalid(path, name.clone(), format!("{field} must not overlap with {other}"));
+            }
+        });
+        if device.items(field).is_empty() && !device.items(other).is_empty() {
+            errors.invalid(&path.child(field), Value::Null, format!("{field} are required to use {other}"));
+        }
+    }
     let path = path.child("attributes");
     for (name, attribute) in device.map("attributes").into_iter().flatten() {
         match attribute.as_object().map_or(0, |values| values.len()) {

@@ -15,6 +15,7 @@ mod conversion;
 mod credentials;
 mod custom;
 mod details;
+mod devices;
 mod encryption;
 mod fairness;
 mod field_names;

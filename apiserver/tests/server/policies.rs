@@ -13,7 +13,7 @@ fn pod(name: &str, resources: Value) -> Value {
     json!({"metadata": {"name": name, "labels": {"app": "web"}}, "spec": {"containers": [container]}})
 }
 
-async fn with_account(client: &mut Rest) {
+pub async fn with_account(client: &mut Rest) {
     let account = json!({"metadata": {"name": "default"}});
     client.json(Method::POST, &format!("{NAMESPACE}/serviceaccounts"), account).await;
 }

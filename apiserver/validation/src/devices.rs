@@ -3,7 +3,7 @@
 use keelson_cel::device::Selector;
 use serde_json::Value;
 
-use super::{Errors, Path, lists, names};
+use super::{Errors, Path, lists, meta, names};
 use crate::fields::Fields;
 
 /// The limit for each list of requests, selectors, constraints and configurations.
@@ -12,6 +12,8 @@ pub const MAX_LIST_ITEMS: usize = 32;
 /// The released name of that limit.
 pub const MOST: usize = MAX_LIST_ITEMS;
 const MAX_ALTERNATIVES: usize = 8;
+const MAX_TOLERATIONS: usize = 16;
+const TAINT_EFFECTS: [&str; 3] = ["NoExecute", "NoSchedule", "None"];
 /// Of an expression, and of a driver's parameters.
 const MAX_TEXT_BYTES: usize = 10 * 1024;
 
@@ -49,6 +51,33 @@ pub fn pool_name(name: &str, path: &Path, errors: &mut Errors) {
 /// The text in `field` is a DNS label.
 pub fn label(item: &Value, field: &str, path: &Path, errors: &mut Errors) {
     errors.messages(&path.child(field), item.text(field), names::dns1123_label(item.text(field)));
+}
+
+/// Validates the taint of a device or of a DeviceTaintRule.
+#[doc(hidden)]
+pub fn taint(taint: &Value, path: &Path, errors: &mut Errors) {
+    meta::label_name(taint.text("key"), &path.child("key"), errors);
+    errors.messages(&path.child("value"), taint.text("value"), names::label_value(taint.text("value")));
+    match taint.text("effect") {
+        "" => errors.required(&path.child("effect"), ""),
+        effect => errors.one_of(&path.child("effect"), effect, &TAINT_EFFECTS),
+    }
+}
+
+fn toleration(toleration: &Value, path: &Path, errors: &mut Errors) {
+    let [key, value, effect] = ["key", "value", "effect"].map(|field| toleration.text(field));
+    if !key.is_empty() {
+        meta::label_name(key, &path.child("key"), errors);
+    }
+    match toleration.text("operator") {
+        "Exists" if value.is_empty() => {}
+        "Exists" => errors.invalid(&path.child("value"), value, "must be empty for operator `Exists`"),
+        "Equal" | "" => errors.messages(&path.child("value"), value, names::label_value(value)),
+        other => errors.not_supported(&path.child("operator"), other, &["Equal", "Exists"]),
+    }
+    if !effect.is_empty() {
+        errors.one_of(&path.child("effect"), effect, &TAINT_EFFECTS);
+    }
 }
 
 /// The `devices` of a claim's spec.
@@ -109,6 +138,7 @@ fn selection(selection: &Value, path: &Path, errors: &mut Errors) {
         class => errors.messages(&path.child("deviceClassName"), class, names::dns1123_subdomain(class)),
     }
     lists::each(selection, "selectors", MAX_LIST_ITEMS, path, errors, &selector);
+    lists::each(selection, "tolerations", MAX_TOLERATIONS, path, errors, &toleration);
     match (selection.text("allocationMode"), selection.int("count").unwrap_or(0)) {
         ("All", 0) | ("ExactCount", 1..) => {}
         ("All", count) => {

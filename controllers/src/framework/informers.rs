@@ -10,6 +10,7 @@ use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};
 use k8s_openapi::api::core::v1::{
     Endpoints, Namespace, Node, PersistentVolume, PersistentVolumeClaim, ReplicationController, Service,
 };
+use k8s_openapi::api::resource::v1::ResourceClaim;
 use k8s_openapi::api::storage::v1::StorageClass;
 use keelson_client::informer::{Freshness, Informer, InformerOptions, index};
 use keelson_client::storage::{claim_of, class_of_claim, class_of_volume, is_bound};
@@ -66,6 +67,7 @@ impl Shared for Deployment {}
 impl Shared for Endpoints {}
 impl Shared for Namespace {}
 impl Shared for Node {}
+impl Shared for ResourceClaim {}
 impl Shared for Service {}
 
 impl Shared for ReplicaSet {

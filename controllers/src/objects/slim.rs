@@ -7,7 +7,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{
-    ContainerPort, NodeAffinity, PodIP, PodResourceClaim, PodResourceClaimStatus, Toleration, Volume,
+    ContainerPort, NodeAffinity, PodExtendedResourceClaimStatus, PodIP, PodResourceClaim, PodResourceClaimStatus,
+    Toleration, Volume,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use k8s_openapi::{Metadata, NamespaceResourceScope, Resource};
@@ -107,6 +108,7 @@ pub struct PodStatus {
     pub container_statuses: Option<Vec<ContainerStatus>>,
     pub init_container_statuses: Option<Vec<ContainerStatus>>,
     pub resource_claim_statuses: Option<Box<[PodResourceClaimStatus]>>,
+    pub extended_resource_claim_status: Option<Box<PodExtendedResourceClaimStatus>>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize, PartialEq)]
@@ -149,6 +151,13 @@ impl Pod {
     pub fn claim_references(&self) -> impl Iterator<Item = (&PodResourceClaim, Reference)> {
         let statuses = self.status.as_ref().and_then(|status| status.resource_claim_statuses.as_deref());
         self.claim_entries().iter().map(move |entry| (entry, Reference::of(entry, statuses.unwrap_or_default())))
+    }
+
+    /// Returns the names of its ResourceClaims, with the one that the scheduler has created for its extended resources.
+    pub fn claim_names(&self) -> impl Iterator<Item = String> {
+        let extended = self.status.as_ref().and_then(|status| status.extended_resource_claim_status.as_ref());
+        let own = self.claim_references().filter_map(|(_, reference)| reference.name().map(str::to_owned));
+        own.chain(extended.map(|status| status.resource_claim_name.clone()))
     }
 
     /// Makes it fit for the cache. A list that was read has room for four.

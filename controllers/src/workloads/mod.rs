@@ -5,6 +5,7 @@ pub mod configrollout;
 pub mod cronjob;
 pub mod daemonset;
 pub mod deployment;
+pub mod devicetaints;
 pub mod disruption;
 pub mod horizontalpodautoscaler;
 pub mod job;

@@ -77,8 +77,8 @@ fn entry(driver: &Driver) -> Value {
     if !info.topology.segments.is_empty() {
         entry["topologyKeys"] = info.topology.segments.keys().cloned().collect();
     }
-    if info.max_volumes > 0 {
-        entry["allocatable"] = json!({"count": info.max_volumes.min(i32::MAX.into())});
+    if let Some(count) = driver.max_volumes() {
+        entry["allocatable"] = json!({"count": count});
     }
     entry
 }

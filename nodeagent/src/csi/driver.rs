@@ -1,6 +1,7 @@
 //! A driver on this node, and calls to it. Each call has a connection of its own, so a driver may restart at any time.
 
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use prost::Message;
@@ -12,10 +13,13 @@ use crate::redaction::Redaction;
 
 /// Upstream's limit for one call.
 const TIMEOUT: Duration = Duration::from_secs(120);
+const GET_INFO: &str = "/csi.v1.Node/NodeGetInfo";
 
 pub struct Driver {
     pub name: String,
     pub info: NodeInfo,
+    /// The newest value of this field of `info`.
+    max_volumes: AtomicI64,
     abilities: NodeCapabilities,
     socket: PathBuf,
     /// The agent's directory, if the driver knows it by the kubelet's name.
@@ -26,13 +30,26 @@ impl Driver {
     /// Asks the driver at `endpoint` about itself.
     pub async fn meet(root: &Path, name: &str, endpoint: &Path) -> Result<Driver, CallError> {
         let socket = kubelet_directory::resolve(root, endpoint);
+        let info: NodeInfo = call(&socket, GET_INFO, &(), TIMEOUT).await?;
         Ok(Driver {
             name: name.to_owned(),
-            info: call(&socket, "/csi.v1.Node/NodeGetInfo", &(), TIMEOUT).await?,
+            max_volumes: info.max_volumes.into(),
+            info,
             abilities: call(&socket, "/csi.v1.Node/NodeGetCapabilities", &(), TIMEOUT).await?,
             renamed: (socket != endpoint).then(|| root.to_owned()),
             socket,
         })
+    }
+
+    /// Returns how many of the driver's volumes the node can attach, or `None` if there is no limit.
+    pub fn max_volumes(&self) -> Option<i64> {
+        Some(self.max_volumes.load(Ordering::Relaxed).min(i32::MAX.into())).filter(|count| *count > 0)
+    }
+
+    pub async fn ask_for_limit(&self) -> Result<(), CallError> {
+        let info: NodeInfo = call(&self.socket, GET_INFO, &(), TIMEOUT).await?;
+        self.max_volumes.store(info.max_volumes, Ordering::Relaxed);
+        Ok(())
     }
 
     pub fn can(&self, ability: Ability) -> bool {

@@ -6,6 +6,7 @@
 //! so all else is kept in memory and done again after a restart. A volume has left when the kernel shows no mount of it, whatever its
 //! driver responds.
 
+mod allocatable;
 mod announce;
 mod driver;
 mod expand;
@@ -39,6 +40,9 @@ pub use wanted::Wanted;
 
 /// Drivers register within this after the agent's start, so until then it is no news that one is missing.
 const DRIVER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// This is the error of a volume that the node has no room to attach. Its pod has to go to another node.
+pub(crate) const LIMIT_REACHED: &str = "Node has reached its volume attachment limit, rejecting pod.";
 
 pub struct Csi {
     client: Client,

@@ -15,7 +15,7 @@ use super::driver::Driver;
 use super::messages::{Ability, Publish, Stage, Texts, VolumeCapability};
 use super::mounts::MountPoints;
 use super::record::{Lifecycle, Mode, Record};
-use super::{Csi, Use, Wanted, key};
+use super::{Csi, LIMIT_REACHED, Use, Wanted, key};
 use crate::untrusted::{FILE_SYSTEM_TIMEOUT, blocking_within, if_found};
 use crate::volumes::payload::TokenRequest;
 use crate::volumes::{self, Error, ownership};
@@ -64,7 +64,7 @@ impl Csi {
         let first = if wanted.is_inline() { Step::Publish } else { Step::Stage };
         let driver = self.driver(&record.driver_name).await.map_err(|why| first.failed(&record, why))?;
         self.note(&record, |used| used.is_due = used.is_published);
-        let attached = self.attachment(&record).await.map_err(|why| Step::Attach.failed(&record, why))?;
+        let attached = self.attachment(&driver, &wanted).await.map_err(|why| Step::Attach.failed(&record, why))?;
 
         // A call that has begun keeps the turn until it ends, or the driver might mount after it was told to unmount.
         let (turn, csi) = (self.turn(&record).await, self.clone());
@@ -102,7 +102,8 @@ impl Csi {
     }
 
     /// Waits until the volume is attached, and gives what the driver's controller has to tell its node.
-    async fn attachment(&self, record: &Record) -> Result<Texts, BoxError> {
+    async fn attachment(&self, driver: &Driver, wanted: &Wanted) -> Result<Texts, BoxError> {
+        let record = &wanted.record;
         if record.attachment.is_empty() {
             return Ok(Texts::new());
         }
@@ -112,8 +113,15 @@ impl Csi {
             let found = self.client.all::<VolumeAttachment>().find(&record.attachment).await?;
             let status =
                 found.filter(|found| found.metadata.deletion_timestamp.is_none()).and_then(|found| found.status);
+            let code = status.as_ref().and_then(|status| status.attach_error.as_ref()?.error_code);
             if let Some(status) = status.filter(|status| status.attached) {
                 return Ok(status.attachment_metadata.unwrap_or_default());
+            }
+            if code == Some(tonic::Code::ResourceExhausted.into())
+                && wanted.rules.node_allocatable_update_period_seconds.is_some()
+            {
+                self.update_limit(driver).await;
+                return Err(LIMIT_REACHED.into());
             }
             tokio::time::sleep((begun.elapsed() / 4).clamp(Duration::from_millis(50), Duration::from_secs(2))).await;
         }

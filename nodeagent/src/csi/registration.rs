@@ -37,6 +37,7 @@ impl Csi {
     pub async fn run(&self, nodes: Informer<Node>, shutdown: &Shutdown) -> Result<(), BoxError> {
         tokio::select! {
             outcome = self.follow(nodes) => outcome,
+            () = self.keep_limits() => Ok(()),
             () = shutdown.begun() => Ok(()),
         }
     }

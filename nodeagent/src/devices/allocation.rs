@@ -52,6 +52,7 @@ impl Devices {
         let mut resources: BTreeSet<&str> = limits.map(|(resource, _)| resource).collect();
         let had = |resource: &str| before.assignments.iter().any(|assignment| assignment.resource == resource);
         resources.retain(|resource| had(resource) || self.inventory.borrow().has(resource));
+        resources.retain(|resource| !spec::is_claimed(pod, resource));
         for resource in resources {
             match self.allocate_resource(pod, resource, &before).await {
                 Err(AllocationError::Rejected(cause)) if had(resource) => Err(AllocationError::Unavailable(cause)),

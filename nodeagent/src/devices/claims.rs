@@ -72,6 +72,10 @@ impl Devices {
                 self.prepare_claim(spec::uid(pod), Claim { entry: entry.name.clone(), ..claim }).await?;
             }
         }
+        if let Some(name) = spec::extended_claim(pod).map(|status| &status.resource_claim_name) {
+            let claim = self.fetch(pod, name, &Reference::Generated(name.clone())).await?;
+            self.prepare_claim(spec::uid(pod), claim).await?;
+        }
         Ok(())
     }
 

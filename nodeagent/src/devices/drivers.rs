@@ -10,7 +10,7 @@ use keelson_client::{DeleteOptions, Error, ListOptions};
 use prost::Message;
 use tokio::time::Instant;
 
-use super::{Devices, REGISTRATION_TIMEOUT};
+use super::{Devices, REGISTRATION_TIMEOUT, health};
 use crate::plugins::client::{self, CallError};
 use crate::plugins::registry::PluginInfo;
 
@@ -44,12 +44,18 @@ impl Driver {
 pub struct Registered {
     devices: Arc<Devices>,
     driver: Driver,
+    health_service: Option<&'static str>,
 }
 
 impl Registered {
     /// Returns when the driver has gone.
     pub async fn follow(self) {
-        let error = client::closed(&self.driver.socket).await.err().map(|error| error.to_string());
+        let Driver { name, socket, .. } = &self.driver;
+        let health = self.devices.follow_health(name, socket, self.health_service.unwrap_or_default());
+        let error = tokio::select! {
+            closed = client::closed(socket) => closed.err().map(|error| error.to_string()),
+            () = health, if self.health_service.is_some() => None,
+        };
         tracing::warn!(driver = self.driver.name, error, "a DRA driver has gone");
     }
 }
@@ -58,6 +64,7 @@ impl Drop for Registered {
     fn drop(&mut self) {
         let registration = self.driver.registration;
         self.devices.drivers.send_modify(|drivers| drivers.retain(|driver| driver.registration != registration));
+        self.devices.forget_health(&self.driver.name);
     }
 }
 
@@ -72,7 +79,8 @@ impl Devices {
         let driver = Driver { registration: self.next_registration(), name: info.name.clone(), socket, service };
         self.drivers.send_modify(|drivers| drivers.push(driver.clone()));
         tracing::info!(driver = driver.name, "a DRA driver has registered");
-        Ok(Registered { devices: self.clone(), driver })
+        let health_service = health::SERVICES.into_iter().find(|service| offered.iter().any(|one| one == service));
+        Ok(Registered { devices: self.clone(), driver, health_service })
     }
 
     pub(super) async fn driver(&self, name: &str) -> Result<Driver, String> {

@@ -5,7 +5,7 @@ use std::os::unix::fs::FileTypeExt as _;
 use std::path::Path;
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::Container;
+use k8s_openapi::api::core::v1::{Container, Pod};
 
 use super::Devices;
 use super::messages::{ContainerResponse, DeviceIds};
@@ -13,6 +13,7 @@ use super::record::{Claim, PreparedDevice, Record};
 use crate::machine::kubelet_directory;
 use crate::plugins::client::call;
 use crate::runtime::{self, Extras, cdi};
+use crate::spec;
 
 /// Upstream's limit.
 const PRE_START_TIMEOUT: Duration = Duration::from_secs(30);
@@ -29,8 +30,8 @@ pub struct Given {
 
 impl Devices {
     /// Calls PreStartContainer of the plugins that ask for it.
-    pub async fn before_start(&self, pod_uid: &str, container: &Container) -> Result<(Given, Extras), String> {
-        let Some(record) = self.record(pod_uid) else { return Ok(Default::default()) };
+    pub async fn before_start(&self, pod: &Pod, container: &Container) -> Result<(Given, Extras), String> {
+        let Some(record) = self.record(spec::uid(pod)) else { return Ok(Default::default()) };
         if record.is_unknown {
             return Err("the record of the pod's devices cannot be read: delete the pod".to_owned());
         }
@@ -49,7 +50,7 @@ impl Devices {
             given.add(&assignment.response, &self.root);
             add_extras(&mut extras, &assignment.response);
         }
-        let claimed = claimed_by(&record, container).into_iter().flat_map(|(_, devices)| devices);
+        let claimed = claimed_by(&record, pod, container).into_iter().flat_map(|(_, devices)| devices);
         extras.cdi_devices.extend(claimed.flat_map(|(_, device)| device.cdi_devices.clone()));
         Ok((given, extras))
     }
@@ -58,16 +59,17 @@ impl Devices {
 /// Each device with the name of its driver.
 pub type ClaimedDevices<'a> = Vec<(&'a str, &'a PreparedDevice)>;
 
-/// The claims in a container's `resources.claims`, with the devices of the requests that it names.
-pub fn claimed_by<'a>(record: &'a Record, container: &Container) -> Vec<(&'a Claim, ClaimedDevices<'a>)> {
+/// Returns the claims behind a container's `resources.claims` and extended resources, with the devices of the requests that it uses.
+pub fn claimed_by<'a>(record: &'a Record, pod: &Pod, container: &Container) -> Vec<(&'a Claim, ClaimedDevices<'a>)> {
     let named = container.resources.as_ref().and_then(|resources| resources.claims.as_deref()).unwrap_or_default();
     let of_claim = |claim: &'a Claim| {
-        let uses: Vec<_> = named.iter().filter(|named| named.name == claim.entry).collect();
-        let is_used = |device: &PreparedDevice| {
-            let serves = |request: &str| device.requests.iter().any(|own| own.split('/').next() == Some(request));
-            device.requests.is_empty()
-                || uses.iter().any(|one| one.request.as_deref().is_none_or(|name| name.is_empty() || serves(name)))
-        };
+        let named = named.iter().filter(|named| named.name == claim.entry);
+        let mut uses: Vec<&str> = named.map(|named| named.request.as_deref().unwrap_or_default()).collect();
+        if let Some(extended) = spec::extended_claim(pod).filter(|_| claim.entry.is_empty()) {
+            let own = extended.request_mappings.iter().filter(|mapping| mapping.container_name == container.name);
+            uses.extend(own.map(|mapping| mapping.request_name.as_str()));
+        }
+        let is_used = |device: &PreparedDevice| uses.iter().any(|request| device.serves(request));
         let all =
             claim.drivers.iter().flat_map(|(driver, devices)| devices.iter().map(move |one| (driver.as_str(), one)));
         (!uses.is_empty()).then(|| (claim, all.filter(|(_, device)| is_used(device)).collect()))
@@ -169,7 +171,7 @@ mod tests {
         ] {
             let container =
                 serde_json::from_value(json!({"name": "a", "resources": {"claims": claims}})).expect("a container");
-            let claimed = claimed_by(&record, &container).into_iter().flat_map(|(_, devices)| devices);
+            let claimed = claimed_by(&record, &Pod::default(), &container).into_iter().flat_map(|(_, devices)| devices);
             assert_eq!(claimed.map(|(_, device)| device.device.as_str()).collect::<String>(), expected);
         }
     }

@@ -8,6 +8,7 @@ mod allocation;
 mod claims;
 mod drivers;
 mod given;
+mod health;
 mod inventory;
 mod messages;
 mod plugin;
@@ -29,6 +30,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedMutexGuard, watch};
 
 use crate::plugins::{registry, server};
+use crate::{cpus, spec};
 pub use allocation::{AllocationError, rejection, shortage};
 pub use given::Given;
 use inventory::Inventory;
@@ -58,6 +60,7 @@ pub struct Devices {
     /// Pods whose status has to show another health of their devices.
     affected: Mutex<BTreeSet<String>>,
     health_changed: Notify,
+    reports: Mutex<health::Reports>,
 }
 
 impl Devices {
@@ -75,11 +78,12 @@ impl Devices {
             capacity_changed: Notify::new(),
             affected: Mutex::default(),
             health_changed: Notify::new(),
+            reports: Mutex::default(),
         }
     }
 
     /// Opens the kubelet's sockets and follows the plugins until the process stops.
-    pub fn start(self: &Arc<Self>, process: &Process, pods: Pods) -> io::Result<()> {
+    pub fn start(self: &Arc<Self>, process: &Process, pods: Pods, cpus: Arc<cpus::Manager>) -> io::Result<()> {
         for folder in [plugin::FOLDER, pod_resources::FOLDER, registry::FOLDER] {
             std::fs::create_dir_all(self.root.join(folder))?;
         }
@@ -89,7 +93,7 @@ impl Devices {
         }
         for (name, folder, handler) in [
             ("device plugin registration", plugin::FOLDER, self.registration_service(process.shutdown.clone())),
-            ("pod resources", pod_resources::FOLDER, self.pod_resources_service(pods)),
+            ("pod resources", pod_resources::FOLDER, self.pod_resources_service(pods, cpus)),
         ] {
             let listener = Arc::new(server::listen(&self.root.join(folder), "kubelet.sock")?);
             supervise(process, name, move || server::serve(listener.clone(), handler.clone()));
@@ -123,8 +127,8 @@ impl Devices {
     }
 
     /// Fills in each container's `allocatedResourcesStatus` (KEP-4680).
-    pub fn show_health(&self, pod_uid: &str, status: &mut PodStatus) {
-        let Some(record) = self.record(pod_uid) else { return };
+    pub fn show_health(&self, pod: &Pod, status: &mut PodStatus) {
+        let Some(record) = self.record(spec::uid(pod)) else { return };
         let inventory = self.inventory.borrow();
         for container in status.container_statuses.iter_mut().flatten() {
             for assignment in record.assignments_of(&container.name) {
@@ -135,6 +139,10 @@ impl Devices {
                 };
                 let resources = Some(assignment.devices.keys().map(health).collect());
                 let shown = ResourceStatus { name: assignment.resource.clone(), resources };
+                container.allocated_resources_status.get_or_insert_default().push(shown);
+            }
+            let declared = spec::find_container(pod, &container.name);
+            for shown in declared.into_iter().flat_map(|(declared, _)| self.health_of_claims(&record, declared)) {
                 container.allocated_resources_status.get_or_insert_default().push(shown);
             }
         }
@@ -192,10 +200,15 @@ impl Devices {
         });
         if is_changed {
             self.capacity_changed.notify_one();
-            let holders = self.holders();
-            self.affected.lock().extend(holders);
-            self.health_changed.notify_one();
+            self.announce_health();
         }
+    }
+
+    /// Has the pods with devices report their status again.
+    fn announce_health(&self) {
+        let holders = self.holders();
+        self.affected.lock().extend(holders);
+        self.health_changed.notify_one();
     }
 
     fn next_registration(&self) -> u64 {

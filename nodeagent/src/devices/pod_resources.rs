@@ -12,6 +12,7 @@ use super::given::claimed_by;
 use super::messages::{CdiDevice, NumaNode, Topology};
 use super::record::Record;
 use super::{Devices, Pods};
+use crate::cpus::Manager;
 use crate::plugins::server::{Handler, decode};
 use crate::spec::{self, Role};
 
@@ -36,6 +37,8 @@ struct PodsResponse {
 struct AllocatableResponse {
     #[prost(message, repeated, tag = "1")]
     devices: Vec<ContainerDevices>,
+    #[prost(int64, repeated, tag = "2")]
+    cpu_ids: Vec<i64>,
 }
 
 #[derive(Message)]
@@ -54,6 +57,8 @@ struct ContainerResources {
     name: String,
     #[prost(message, repeated, tag = "2")]
     devices: Vec<ContainerDevices>,
+    #[prost(int64, repeated, tag = "3")]
+    cpu_ids: Vec<i64>,
     #[prost(message, repeated, tag = "5")]
     dynamic_resources: Vec<DynamicResource>,
 }
@@ -93,12 +98,18 @@ struct ClaimResource {
 }
 
 impl Devices {
-    pub(super) fn pod_resources_service(self: &Arc<Self>, pods: Pods) -> Handler {
+    pub(super) fn pod_resources_service(self: &Arc<Self>, pods: Pods, cpus: Arc<Manager>) -> Handler {
         let devices = self.clone();
-        Arc::new(move |method, request| Box::pin(std::future::ready(devices.respond(&method, request, pods()))))
+        Arc::new(move |method, request| Box::pin(std::future::ready(devices.respond(&method, request, pods(), &cpus))))
     }
 
-    fn respond(&self, method: &str, request: Bytes, mut pods: Vec<Arc<Pod>>) -> Result<Vec<u8>, Status> {
+    fn respond(
+        &self,
+        method: &str,
+        request: Bytes,
+        mut pods: Vec<Arc<Pod>>,
+        cpus: &Manager,
+    ) -> Result<Vec<u8>, Status> {
         pods.retain(|pod| !spec::has_ended(pod));
         match method {
             // The messages of v1alpha1 are a part of those of v1.
@@ -112,26 +123,27 @@ impl Devices {
             "/v1.PodResourcesLister/GetAllocatableResources" => {
                 let inventory = self.inventory.borrow();
                 let devices = inventory.supply().into_keys().flat_map(|name| listed(&name, &inventory.healthy(&name)));
-                return Ok(AllocatableResponse { devices: devices.collect() }.encode_to_vec());
+                let cpu_ids = cpus.assignable().into_iter().map(i64::from).collect();
+                return Ok(AllocatableResponse { devices: devices.collect(), cpu_ids }.encode_to_vec());
             }
             _ => return Err(Status::unimplemented(format!("unknown method {method}"))),
         }
-        Ok(PodsResponse { pods: pods.iter().map(|pod| self.of_pod(pod)).collect() }.encode_to_vec())
+        Ok(PodsResponse { pods: pods.iter().map(|pod| self.of_pod(pod, cpus)).collect() }.encode_to_vec())
     }
 
-    fn of_pod(&self, pod: &Pod) -> PodResources {
+    fn of_pod(&self, pod: &Pod, cpus: &Manager) -> PodResources {
         let record = self.record(spec::uid(pod)).unwrap_or_default();
         let lasting = spec::all_containers(pod).filter(|(_, role)| *role != Role::Init);
         PodResources {
             name: spec::name(pod).to_owned(),
             namespace: spec::namespace(pod).to_owned(),
-            containers: lasting.map(|(container, _)| of_container(&record, container)).collect(),
+            containers: lasting.map(|(container, _)| of_container(&record, pod, container, cpus)).collect(),
         }
     }
 }
 
-fn of_container(record: &Record, container: &Container) -> ContainerResources {
-    let dynamic_resources = claimed_by(record, container).into_iter().map(|(claim, devices)| {
+fn of_container(record: &Record, pod: &Pod, container: &Container, cpus: &Manager) -> ContainerResources {
+    let dynamic_resources = claimed_by(record, pod, container).into_iter().map(|(claim, devices)| {
         let claim_resources = devices.into_iter().map(|(driver, device)| ClaimResource {
             cdi_devices: device.cdi_devices.iter().map(|name| CdiDevice { name: name.clone() }).collect(),
             driver_name: driver.to_owned(),
@@ -148,6 +160,7 @@ fn of_container(record: &Record, container: &Container) -> ContainerResources {
     ContainerResources {
         name: container.name.clone(),
         devices: record.assignments_of(&container.name).flat_map(|one| listed(&one.resource, &one.devices)).collect(),
+        cpu_ids: cpus.exclusive(spec::uid(pod), &container.name).into_iter().flatten().map(i64::from).collect(),
         dynamic_resources: dynamic_resources.collect(),
     }
 }

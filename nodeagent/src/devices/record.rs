@@ -41,7 +41,7 @@ pub struct Assignment {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Claim {
-    /// Its name in the pod's `spec.resourceClaims`.
+    /// Its name in the pod's `spec.resourceClaims`. It is empty for the claim of the pod's extended resources.
     pub entry: String,
     pub namespace: String,
     pub name: String,
@@ -65,6 +65,15 @@ pub struct PreparedDevice {
     pub cdi_devices: Vec<String>,
     #[prost(string, optional, tag = "5")]
     pub share_id: Option<String>,
+}
+
+impl PreparedDevice {
+    /// Returns true if the device is for this request of its claim. An empty name stands for all requests.
+    pub fn serves(&self, request: &str) -> bool {
+        request.is_empty()
+            || self.requests.is_empty()
+            || self.requests.iter().any(|own| own.split('/').next() == Some(request))
+    }
 }
 
 impl Record {

@@ -1,6 +1,6 @@
 //! `status.nodeInfo`.
 
-use k8s_openapi::api::core::v1::NodeSystemInfo;
+use k8s_openapi::api::core::v1::{NodeSwapStatus, NodeSystemInfo};
 use keelson_process::version;
 
 /// The Kubernetes version that this agent behaves as. A node reports it with the commit appended.
@@ -19,9 +19,14 @@ pub fn read(container_runtime: String) -> NodeSystemInfo {
         machine_id: line("/etc/machine-id"),
         operating_system: "linux".to_owned(),
         os_image: os_image(&line("/etc/os-release")),
-        swap: None,
+        swap: swap_capacity().map(|bytes| NodeSwapStatus { capacity: Some(bytes) }),
         system_uuid: line("/sys/class/dmi/id/product_uuid"),
     }
+}
+
+/// Returns the machine's swap in bytes, if it has any.
+pub(crate) fn swap_capacity() -> Option<i64> {
+    i64::try_from(crate::machine::readings::meminfo("SwapTotal").ok()?).ok().filter(|bytes| *bytes > 0)
 }
 
 /// In Go's words.

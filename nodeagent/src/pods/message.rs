@@ -65,6 +65,9 @@ pub struct Failure {
     pub container: Option<Box<runtime::Container>>,
 }
 
+/// The reason of the failure for which a pod is rejected because its volumes cannot be attached.
+pub(super) const ATTACHMENT_LIMIT: &str = "VolumeAttachmentLimitExceeded";
+
 impl Failure {
     pub fn new(message: impl Into<String>) -> Failure {
         Failure { message: message.into(), reason: None, retry: true, container: None }

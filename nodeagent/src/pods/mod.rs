@@ -34,6 +34,7 @@ pub mod state_file;
 pub mod static_pods;
 pub mod status;
 pub mod status_patch;
+mod swap;
 
 pub use crate::events;
 #[doc(hidden)]

@@ -66,7 +66,7 @@ impl Loops {
         let listener =
             server::open_traced(context.clone(), directory.clone(), meter.clone(), address, &tls, traces).await?;
         let pods = directory.clone();
-        let devices = context.devices.start(&context.process, Arc::new(move || pods.all()));
+        let devices = context.devices.start(&context.process, Arc::new(move || pods.all()), context.cpus.clone());
         devices.map_err(|error| Error::Part { part: "the sockets for device plugins", source: error.into() })?;
         tokio::try_join!(
             // This is first, so that its flags are validated and the pods' cgroup is limited before anything else happens.

@@ -47,6 +47,7 @@ pub(crate) async fn run(mut options: Options, process: Process) -> Result<(), Er
     }
     crate::metrics::watch_certificates(&process.metrics, &options.kubeconfig, &options.tls_cert_file);
     private_directory::ensure(&options.root_dir)?;
+    let reserved_cpus = settings::reserve_cpus(&mut options).map_err(Error::Options)?;
     let budget = Budget::read(&mut options)?;
     let facts = settings::node_facts(&options, &budget)?;
 
@@ -70,7 +71,9 @@ pub(crate) async fn run(mut options: Options, process: Process) -> Result<(), Er
 
     let description = settings::describe_node(&options, &budget, &facts, &runtime_version)?;
     let pressure = watch::Sender::default();
-    let context = create_context(&options, facts, &process, client, runtime, pressure.subscribe())?;
+    let cpus = crate::cpus::Manager::start(&options.runtime_dir, reserved_cpus, &runtime).map_err(Error::Options)?;
+    let mut context = create_context(&options, facts, &process, client, runtime, pressure.subscribe())?;
+    context.cpus = Arc::new(cpus);
     Box::pin(Loops::new(options, budget, context).run(description, registered, pressure, cri_sockets)).await
 }
 
@@ -116,6 +119,7 @@ fn create_context(
         runtime,
     });
     context.pause_containers = options.pause_containers;
+    context.swap_for_pods = settings::swap_for_pods(options, &context.runtime);
     context.max_pod_mtu = options.pod_mtu;
     context.cloud = options.cloud.clone().into();
     Ok(context)

@@ -10,6 +10,8 @@ use keelson_objects::storage::moves::CAPABLE;
 
 use super::error::Error;
 use crate::context::NodeFacts;
+use crate::cpus::Topology;
+use crate::cpus::list::{self, CpuSet};
 use crate::images::collector;
 use crate::machine::readings::Machine;
 use crate::machine::thresholds::Thresholds;
@@ -19,6 +21,7 @@ use crate::node::{addresses, cni_config, info};
 use crate::node_facts::ClusterDns;
 use crate::options::{DualStack, Options};
 use crate::registries::providers::Providers;
+use crate::resources::quantity_milli;
 use crate::runtime::{self, Registries};
 use crate::volumes::directories::Directories;
 use crate::{huge_pages, kubelet_configuration};
@@ -45,6 +48,49 @@ impl Budget {
         let kube = capacity::parse_reserved(&options.kube_reserved).map_err(Error::Options)?;
         Ok(Budget { machine, thresholds, reserved: vec![system, kube] })
     }
+}
+
+/// Returns the CPUs that the static policy never assigns, or `None` under the policy `none`. As upstream, `--reserved-cpus` replaces
+/// the other reservations of CPU in `options`.
+pub fn reserve_cpus(options: &mut Options) -> Result<Option<CpuSet>, String> {
+    let is_static = options.cpu_manager_policy == "static";
+    if let Some(named) = options.reserved_cpus.clone().filter(|named| !named.is_empty()) {
+        let all = Topology::read()?.cpus;
+        if !named.is_subset(&all) {
+            return Err(format!("--reserved-cpus names CPUs that this node lacks; it has {}", list::text(&all)));
+        }
+        options.kube_reserved.retain(|pair| !pair.starts_with("cpu="));
+        options.system_reserved.retain(|pair| !pair.starts_with("cpu="));
+        options.system_reserved.push(format!("cpu={}", named.len()));
+        return Ok(is_static.then_some(named));
+    }
+    if !is_static {
+        return Ok(None);
+    }
+    let mut milli = 0_usize;
+    for pairs in [&options.system_reserved, &options.kube_reserved] {
+        milli += usize::try_from(capacity::parse_reserved(pairs)?.get("cpu").map_or(0, quantity_milli)).unwrap_or(0);
+    }
+    if milli == 0 {
+        return Err(
+            "--cpu-manager-policy=static needs --reserved-cpus, or cpu in --kube-reserved or --system-reserved"
+                .to_owned(),
+        );
+    }
+    let topology = Topology::read()?;
+    topology.take(&topology.cpus, milli.div_ceil(1000)).map(Some).map_err(|why| format!("cannot reserve CPUs: {why}"))
+}
+
+/// Returns how many bytes of swap the pods share.
+pub fn swap_for_pods(options: &Options, runtime: &runtime::Runtime) -> i64 {
+    if options.swap_behavior != "LimitedSwap" {
+        return 0;
+    }
+    let capacity = info::swap_capacity().filter(|_| runtime.can_limit_swap());
+    if capacity.is_none() {
+        tracing::warn!("LimitedSwap has no effect: the machine needs swap, and cgroup v2 with swap accounting");
+    }
+    capacity.unwrap_or(0)
 }
 
 /// Collects what the agent's parts need to know about this node.

@@ -111,10 +111,17 @@ impl Cgroups {
         Ok(())
     }
 
-    /// Whether huge pages can be limited. A hybrid host has the controller where runc does not use it.
-    pub fn has_hugetlb(&self) -> bool {
-        let in_unified = || self.read("", "cgroup.controllers").is_some_and(|all| all.contains("hugetlb"));
-        if self.is_unified() { in_unified() } else { self.hierarchy("hugetlb").is_some() }
+    /// Whether a controller can be used. A hybrid host may have it in version 2, where runc does not use it.
+    pub fn has(&self, controller: &str) -> bool {
+        let in_unified = || self.read("", "cgroup.controllers").is_some_and(|all| all.contains(controller));
+        if self.is_unified() { in_unified() } else { self.hierarchy(controller).is_some() }
+    }
+
+    /// Writes one file of a group, wherever its controller is. A group that does not exist, or no longer does, is no error.
+    pub fn set(&self, group: &str, file: &str, value: &str) -> Result<(), Error> {
+        let controller = file.split('.').next().unwrap_or_default();
+        let Some(directory) = self.directory(group, controller) else { return Ok(()) };
+        write(&directory.join(file), value).or_else(|error| if directory.exists() { Err(error) } else { Ok(()) })
     }
 
     /// Limits what a group uses and what it reserves of the pages of one size, such as `2MB`. Older kernels count no reservations.
@@ -282,6 +289,23 @@ mod tests {
         assert_eq!(cgroups.roots().count(), 3);
         let unified = Cgroups::from_mountinfo("33 30 0:29 / /sys/fs/cgroup rw - cgroup2 cgroup2 rw");
         assert!(unified.is_unified());
+    }
+
+    #[test]
+    fn a_file_is_set_in_either_version_unless_its_group_is_gone() {
+        for (mount, file) in [
+            ("cgroup cgroup rw,cpuset", "cpuset.cpus"),
+            ("cgroup2 cgroup2 rw", "cpuset.cpus"),
+            ("cgroup2 cgroup2 rw", "memory.swap.max"),
+        ] {
+            let root = tempfile::tempdir().expect("a directory");
+            fs::create_dir(root.path().join("pod")).expect("made");
+            let cgroups = Cgroups::from_mountinfo(&format!("1 0 0:1 / {} rw - {mount}", root.path().display()));
+            for (group, expected) in [("/pod", Some("1")), ("/gone", None)] {
+                cgroups.set(group, file, "1").expect("no error");
+                assert_eq!(cgroups.read(group, file).as_deref(), expected);
+            }
+        }
     }
 
     #[test]

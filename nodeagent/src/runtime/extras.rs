@@ -41,7 +41,7 @@ impl Extras {
                 .map_err(|error| Error::InvalidSpec(format!("CDI device injection failed: {error}")))?;
         }
         // runc refuses a limit for which there is no controller.
-        if self.huge_pages.is_empty() || !cgroups.has_hugetlb() {
+        if self.huge_pages.is_empty() || !cgroups.has("hugetlb") {
             return Ok(spec);
         }
         let resources = spec.linux_mut().get_or_insert_default().resources_mut().get_or_insert_default();

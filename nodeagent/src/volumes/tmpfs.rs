@@ -30,7 +30,9 @@ impl Options {
 
 /// Mounts a tmpfs at `path` unless something is mounted there already.
 pub fn ensure(path: &Path, options: Options) -> Result<(), Failure> {
-    ensure_mount(path, "tmpfs", &options.text())
+    // Secrets must not reach the disk through swap. Kernels before 6.4 reject the option.
+    ensure_mount(path, "tmpfs", &format!("noswap,{}", options.text()))
+        .or_else(|_| ensure_mount(path, "tmpfs", &options.text()))
 }
 
 /// Empties `path` and mounts an in-memory file system of type `kind` there, unless something is mounted there already.

@@ -91,7 +91,7 @@ impl Simulation {
             return;
         }
         let pod = match self.profiles.get(pod.scheduler_name()) {
-            Some(profile) => pod.under(profile),
+            Some(profile) => pod.under(profile).with_classes(&self.cluster.devices),
             None => pod,
         };
         self.waiting.push(Waiting { pod: Arc::new(pod), outcome: None });

@@ -3,21 +3,27 @@
 //! An allocation counts from the moment of the decision. It is *pending* until the cache shows it in its claim, or until it is
 //! certain that it was not written. So no device is given twice.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use k8s_openapi::api::resource::v1::{AllocationResult, DeviceClass, ResourceClaim};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Text;
+use keelson_client::newer::DeviceTaintRule;
 use keelson_client::{Cached, ObjectKey, is_later};
 use keelson_objects::quantity::Quantity;
 use tokio::time::Instant;
 
 use super::pools::{Pools, pool_id};
 
+/// Every DeviceClass is an extended resource, by its name after this prefix.
+const CLASS_RESOURCE: &str = "deviceclass.resource.kubernetes.io/";
+
 #[derive(Default)]
 pub struct Devices {
     pub classes: HashMap<String, Arc<DeviceClass>>,
     pub pools: Pools,
+    pub taint_rules: Vec<Arc<DeviceTaintRule>>,
     claims: HashMap<ObjectKey, Arc<ResourceClaim>>,
     pending: HashMap<ObjectKey, Pending>,
     /// By the ID of a pool, then by the name of a device. Only devices in use are here.
@@ -34,6 +40,7 @@ pub struct Usage {
 }
 
 struct Pending {
+    /// It is empty for a claim that the scheduler creates, until the cache shows that claim.
     claim_uid: String,
     allocation: AllocationResult,
     write: Option<Write>,
@@ -60,6 +67,16 @@ pub fn amount(text: &Text) -> Quantity {
 impl Devices {
     pub fn claim(&self, key: &ObjectKey) -> Option<&Arc<ResourceClaim>> {
         self.claims.get(key)
+    }
+
+    /// Returns the name of the class that provides an extended resource. Of several, the newest counts, and then the first by name.
+    pub fn class_for(&self, resource: &str) -> Option<&String> {
+        if let Some(name) = resource.strip_prefix(CLASS_RESOURCE) {
+            return self.classes.get_key_value(name).map(|(name, _)| name);
+        }
+        let naming =
+            self.classes.iter().filter(|(_, class)| class.spec.extended_resource_name.as_deref() == Some(resource));
+        naming.min_by_key(|&(name, class)| (Reverse(&class.metadata.creation_timestamp), name)).map(|(name, _)| name)
     }
 
     pub fn is_pending(&self, key: &ObjectKey) -> bool {
@@ -102,7 +119,9 @@ impl Devices {
 
     /// Returns whether devices became free.
     pub fn written(&mut self, claim: &ResourceClaim, write: Write) -> bool {
-        if let Some(pending) = self.pending.get_mut(&claim.key()).filter(|pending| pending.claim_uid == claim.uid()) {
+        if let Some(pending) = self.pending.get_mut(&claim.key())
+            && (pending.claim_uid == claim.uid() || claim.uid().is_empty())
+        {
             pending.write = Some(write);
         }
         self.end_pending(&claim.key())
@@ -118,7 +137,14 @@ impl Devices {
 
     /// Ends a pending allocation if the cache has caught up with it. Returns whether its devices became free.
     fn end_pending(&mut self, key: &ObjectKey) -> bool {
-        let Some(pending) = self.pending.get(key) else { return false };
+        let Some(pending) = self.pending.get_mut(key) else { return false };
+        if pending.claim_uid.is_empty() {
+            match self.claims.get(key) {
+                Some(created) => created.uid().clone_into(&mut pending.claim_uid),
+                None if pending.write == Some(Write::Refused) => {}
+                None => return false,
+            }
+        }
         let claim = self.claims.get(key).filter(|claim| claim.uid() == pending.claim_uid).cloned();
         let is_over = match (claim.as_deref(), &pending.write) {
             (None, _) | (_, Some(Write::Refused)) => true,

@@ -21,6 +21,10 @@ struct Room {
 pub struct Drivers {
     /// Those that publish their room.
     publishing: HashSet<String>,
+    /// The drivers with `preventPodSchedulingIfMissing`.
+    required: HashSet<String>,
+    /// The names of the registered drivers, by node.
+    installed: HashMap<String, Vec<String>>,
     rooms: HashMap<ObjectKey, Room>,
     /// By node: drivers with the most volumes that they attach there.
     limits: HashMap<String, Vec<(String, usize)>>,
@@ -31,6 +35,10 @@ impl Drivers {
         match driver.and_then(|driver| driver.spec.storage_capacity) {
             Some(true) => self.publishing.insert(name.to_owned()),
             _ => self.publishing.remove(name),
+        };
+        match driver.and_then(|driver| driver.spec.prevent_pod_scheduling_if_missing) {
+            Some(true) => self.required.insert(name.to_owned()),
+            _ => self.required.remove(name),
         };
     }
 
@@ -48,6 +56,10 @@ impl Drivers {
 
     pub fn set_node(&mut self, name: &str, node: Option<&CSINode>) {
         let drivers = node.into_iter().flat_map(|node| &node.spec.drivers);
+        match node {
+            Some(_) => self.installed.insert(name.to_owned(), drivers.clone().map(|one| one.name.clone()).collect()),
+            None => self.installed.remove(name),
+        };
         let limits: Vec<_> = drivers
             .filter_map(|driver| Some((driver.name.clone(), driver.allocatable.as_ref()?.count?.try_into().ok()?)))
             .collect();
@@ -55,6 +67,11 @@ impl Drivers {
             false => self.limits.insert(name.to_owned(), limits),
             true => self.limits.remove(name),
         };
+    }
+
+    /// Returns the drivers that keep their pods from this node because they have not registered there.
+    pub(crate) fn missing_on(&self, node: &str) -> impl Iterator<Item = &String> {
+        self.required.iter().filter(move |driver| self.installed.get(node).is_none_or(|all| !all.contains(driver)))
     }
 
     pub fn limits(&self, node: &str) -> &[(String, usize)] {

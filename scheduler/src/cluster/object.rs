@@ -119,7 +119,7 @@ pub struct Volume {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Container {
-    /// Once in the cache, nobody asks for it.
+    /// Once in the cache, only a container that requests an extended resource has it.
     pub name: Option<String>,
     pub image: Option<String>,
     pub ports: Option<Vec<ContainerPort>>,
@@ -230,7 +230,10 @@ impl Cached for Pod {
         self.status.container_statuses = None;
         self.status.init_container_statuses = None;
         self.status.resources = None;
-        self.spec.containers.iter_mut().for_each(|container| container.name = None);
+        for container in &mut self.spec.containers {
+            let mut requests = container.resources.iter().flat_map(|resources| resources.requests.iter().flatten());
+            container.name.take_if(|_| !requests.any(|(resource, _)| resource.contains('/')));
+        }
         self.spec.volumes.retain(|volume| volume.persistent_volume_claim.is_some() || volume.ephemeral.is_some());
         self.spec.volumes.shrink_to_fit();
         // A list that was read has room for four.

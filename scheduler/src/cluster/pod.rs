@@ -7,13 +7,18 @@ use k8s_openapi::api::core::v1::NodeSelector;
 use keelson_client::labels::selector;
 use keelson_client::storage::ephemeral_claim;
 use keelson_client::{Cached, ObjectKey};
+use keelson_objects::names;
 use keelson_objects::selector::label::Selector;
 use tokio::time::Instant;
 
 use super::affinity::{preferred, required};
 use super::topology::domains;
-use super::{AffinityTerm, Domain, Pod, PodSpec, Resources, Topology, WeightedTerm};
+use super::{AffinityTerm, Devices, Domain, Pod, PodSpec, Resources, Topology, WeightedTerm};
 use crate::profile::{DEFAULT_NAME, Profile};
+
+/// The name of a claim for extended resources has at most 63 characters: a base, a hyphen and a suffix.
+const MAX_CLAIM_BASE: usize = 57;
+const CLAIM_SUFFIX: usize = 5;
 
 /// A port on the host that only one pod can have.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -75,6 +80,10 @@ pub struct PodInfo {
     pub claims: Vec<(ObjectKey, bool)>,
     /// Only of pods that this scheduler is to place.
     profile: Option<Arc<Profile>>,
+    /// The extended resources of a waiting pod that a DeviceClass provides, each with the name of that class.
+    device_classes: Box<[(String, String)]>,
+    /// It stands for the pod that would replace a bound one, and so does not have that pod's claim for extended resources.
+    pub(crate) is_successor: bool,
     /// Of a pod that has left the queue to be bound.
     pub(crate) began: OnceLock<Began>,
 }
@@ -113,6 +122,8 @@ impl PodInfo {
             spread: spread(&pod, spec),
             claims: claims(&pod),
             profile: None,
+            is_successor: false,
+            device_classes: Box::default(),
             began: OnceLock::new(),
             pod,
         }
@@ -124,6 +135,28 @@ impl PodInfo {
         self.requests.scalars.retain(|name, _| !profile.ignores(name));
         self.profile = Some(profile.clone());
         self
+    }
+
+    /// Looks up the DeviceClasses that provide the pod's extended resources.
+    #[must_use]
+    pub(crate) fn with_classes(mut self, devices: &Devices) -> PodInfo {
+        let asked = self.requests.scalars.iter().filter(|(_, count)| **count > 0);
+        self.device_classes =
+            asked.filter_map(|(name, _)| Some((name.clone(), devices.class_for(name)?.clone()))).collect();
+        self
+    }
+
+    pub(crate) fn device_classes(&self) -> &[(String, String)] {
+        &self.device_classes
+    }
+
+    /// Returns the key of the ResourceClaim for its extended resources, if it requests any. The name follows from the pod, so a
+    /// repeated attempt cannot create a second claim.
+    pub(crate) fn extended_claim(&self) -> Option<ObjectKey> {
+        self.requests.scalars.keys().find(|name| name.contains('/'))?;
+        let base: String = self.key.name.chars().chain("-extended-resources".chars()).take(MAX_CLAIM_BASE).collect();
+        let suffix = names::safe_encode(&self.uid().chars().rev().take(CLAIM_SUFFIX).collect::<String>());
+        Some(ObjectKey::new(&self.key.namespace, &format!("{}-{suffix}", base.trim_end_matches('.'))))
     }
 
     pub fn profile(&self) -> &Profile {

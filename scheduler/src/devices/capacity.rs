@@ -37,9 +37,14 @@ fn by_policy(capacity: &DeviceCapacity, requested: Option<Quantity>) -> Option<Q
 fn within(range: &CapacityRequestPolicyRange, requested: Quantity) -> Option<Quantity> {
     let least = amount(&range.min);
     let mut rounded = requested.max(least);
-    if let Some(step) = range.step.as_ref().map(|step| amount(step).value()).filter(|step| *step > 0) {
-        let beyond = rounded.value().checked_sub(least.value())? % step;
-        rounded = Quantity::units(rounded.value().checked_add((step - beyond) % step)?, Format::BinarySi);
+    if let Some(step) = range.step.as_ref().map(amount).filter(|step| *step > Quantity::ZERO) {
+        // Thousandths would overflow for large numbers of bytes, so they are used only for a range with fractions.
+        let is_whole = step.is_integer() && least.is_integer();
+        let number = if is_whole { Quantity::value } else { Quantity::milli_value };
+        let (asked, step) = (number(&rounded), number(&step).max(1));
+        let beyond = asked.checked_sub(number(&least))? % step;
+        let next = asked.checked_add((step - beyond) % step)?;
+        rounded = if is_whole { Quantity::units(next, Format::BinarySi) } else { Quantity::millis(next) };
     }
-    range.max.as_ref().is_none_or(|most| rounded <= amount(most)).then_some(rounded)
+    (rounded >= requested && range.max.as_ref().is_none_or(|most| rounded <= amount(most))).then_some(rounded)
 }

@@ -1,9 +1,12 @@
 //! The devices that one node reaches.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::NodeSelector;
-use k8s_openapi::api::resource::v1::{Device, DeviceAttribute};
+use k8s_openapi::api::resource::v1::{Device, DeviceAttribute, DeviceTaint};
+use keelson_client::device_taints::selects;
+use keelson_client::newer::DeviceTaintRule;
 use keelson_objects::quantity::Quantity;
 
 use crate::cluster::{Devices, NodeInfo, Pool, PoolState, Slice, Usage, amount};
@@ -28,6 +31,7 @@ pub struct Offer<'a> {
     pub index: usize,
     /// None if no claim has it.
     pub usage: Option<&'a Usage>,
+    rules: &'a [Arc<DeviceTaintRule>],
 }
 
 /// From where a device can be used.
@@ -51,6 +55,8 @@ impl<'a> Offers<'a> {
                 state => offers.unusable_pools.push((id, state)),
             }
         }
+        // A device that is ready at once is better than one that its pod has to wait for.
+        offers.devices.sort_by_key(|offer| offer.device().binding_conditions.is_some());
         offers
     }
 
@@ -75,13 +81,26 @@ impl<'a> Offers<'a> {
 fn all_in<'a>(id: &'a str, pool: &'a Pool, devices: &'a Devices) -> impl Iterator<Item = Offer<'a>> {
     pool.slices().flat_map(move |slice| {
         let all = slice.devices().iter().enumerate();
-        all.map(move |(index, device)| Offer { pool: id, slice, index, usage: devices.usage(id, &device.name) })
+        all.map(move |(index, device)| Offer {
+            pool: id,
+            slice,
+            index,
+            usage: devices.usage(id, &device.name),
+            rules: &devices.taint_rules,
+        })
     })
 }
 
 impl<'a> Offer<'a> {
     pub fn device(self) -> &'a Device {
         &self.slice.devices()[self.index]
+    }
+
+    /// Returns the taints that its driver has published, and those of DeviceTaintRules.
+    pub fn taints(self) -> impl Iterator<Item = &'a DeviceTaint> {
+        let (slice, device) = (self.slice.spec(), self.device());
+        let rules = self.rules.iter().filter(|rule| selects(rule, &slice.driver, &slice.pool.name, &device.name));
+        device.taints.iter().flatten().chain(rules.map(|rule| &rule.spec.taint))
     }
 
     pub fn is_same(self, other: Offer<'_>) -> bool {

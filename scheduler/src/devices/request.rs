@@ -4,13 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use k8s_openapi::api::resource::v1::{
-    Device, DeviceClass, DeviceConstraint, DeviceRequest, DeviceSelector, DeviceSubRequest, DeviceTaint,
-    DeviceToleration, ResourceClaim,
+    DeviceClass, DeviceConstraint, DeviceRequest, DeviceSelector, DeviceSubRequest, DeviceTaint, DeviceToleration,
+    ResourceClaim,
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use keelson_cel::device::Selector;
+use keelson_client::device_taints::tolerates;
 use keelson_client::{Cached, ObjectKey};
 
+use super::offers::Offer;
 use crate::cluster::Devices;
 
 pub struct Request {
@@ -94,10 +96,10 @@ impl Alternative {
     }
 
     /// Whether it tolerates all taints of the device that keep claims away (KEP-5055).
-    pub fn tolerates(&self, device: &Device) -> bool {
+    pub fn tolerates(&self, offer: Offer<'_>) -> bool {
         let repelling = |taint: &&DeviceTaint| taint.effect == "NoSchedule" || taint.effect == "NoExecute";
-        let mut taints = device.taints.iter().flatten().filter(repelling);
-        taints.all(|taint| self.tolerations.iter().flatten().any(|toleration| covers(toleration, taint)))
+        let mut taints = offer.taints().filter(repelling);
+        taints.all(|taint| self.tolerations.iter().flatten().any(|toleration| tolerates(toleration, taint)))
     }
 }
 
@@ -116,15 +118,6 @@ pub fn is_among(alternative: &str, requests: &Option<Vec<String>>) -> bool {
     let requests = requests.as_deref().unwrap_or_default();
     requests.is_empty()
         || requests.iter().any(|name| name == alternative || alternative.split('/').next() == Some(name.as_str()))
-}
-
-fn covers(toleration: &DeviceToleration, taint: &DeviceTaint) -> bool {
-    let means =
-        |wanted: &Option<String>, present: &str| wanted.as_deref().is_none_or(|one| one.is_empty() || one == present);
-    means(&toleration.effect, &taint.effect)
-        && means(&toleration.key, &taint.key)
-        && (toleration.operator.as_deref() == Some("Exists")
-            || toleration.value.as_deref().unwrap_or_default() == taint.value.as_deref().unwrap_or_default())
 }
 
 fn compile(owner: &str, selectors: &Option<Vec<DeviceSelector>>) -> Result<Vec<(String, Selector)>, String> {

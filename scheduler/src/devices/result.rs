@@ -44,7 +44,8 @@ fn result(pick: &Pick<'_>) -> DeviceRequestAllocationResult {
         share_id: share.map(|_| uuid::Uuid::new_v4().to_string()),
         consumed_capacity: consumed
             .map(|share| share.iter().map(|(name, one)| (name.to_string(), Quantity(one.to_string()))).collect()),
-        ..DeviceRequestAllocationResult::default()
+        binding_conditions: offer.device().binding_conditions.clone(),
+        binding_failure_conditions: offer.device().binding_failure_conditions.clone(),
     }
 }
 

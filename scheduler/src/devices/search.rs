@@ -43,7 +43,7 @@ pub struct Pick<'a> {
 }
 
 pub struct Search<'a> {
-    requests: &'a [Request],
+    requests: Vec<&'a Request>,
     offers: Offers<'a>,
     /// By the indexes of request and alternative.
     candidates: HashMap<(usize, usize), Rc<Candidates<'a>>>,
@@ -56,7 +56,7 @@ pub struct Search<'a> {
 impl<'a> Search<'a> {
     /// The error says why the node will not do.
     pub fn run(
-        requests: &'a [Request],
+        requests: Vec<&'a Request>,
         devices: &'a Devices,
         node: &NodeInfo,
         budget: &'a AtomicU64,
@@ -87,7 +87,7 @@ impl<'a> Search<'a> {
 
     /// Picks devices for the requests from `index` on. If there are none, the picks are as they were.
     fn satisfy(&mut self, index: usize) -> Result<bool, String> {
-        let Some(request) = self.requests.get(index) else { return Ok(true) };
+        let Some(&request) = self.requests.get(index) else { return Ok(true) };
         for (rank, alternative) in request.alternatives.iter().enumerate() {
             let candidates = self.candidates(index, rank)?;
             let count = alternative.count.unwrap_or(candidates.devices.len());
@@ -142,7 +142,7 @@ impl<'a> Search<'a> {
         if let Some(known) = self.candidates.get(&(index, rank)) {
             return Ok(known.clone());
         }
-        let request = &self.requests[index];
+        let request = self.requests[index];
         let alternative = &request.alternatives[rank];
         let wants_all = alternative.count.is_none();
         if let Some((pool, state)) = self.offers.unusable_pools.first().filter(|_| wants_all) {
@@ -169,10 +169,6 @@ impl<'a> Search<'a> {
     }
 
     fn select(&self, offer: Offer<'a>, alternative: &Alternative) -> Result<Option<Candidate<'a>>, String> {
-        // The scheduler does not wait for binding conditions (KEP-5007), so such a device would not be ready for its pod.
-        if offer.device().binding_conditions.as_ref().is_some_and(|conditions| !conditions.is_empty()) {
-            return Ok(None);
-        }
         for (name, selector) in &alternative.selectors {
             let failed = |error: &dyn std::fmt::Display| format!("{name}: CEL runtime error: {error}");
             let (selected, cost) =
@@ -250,5 +246,5 @@ impl<'a> Search<'a> {
 }
 
 fn is_open(offer: Offer<'_>, alternative: &Alternative) -> bool {
-    (alternative.has_admin_access || !offer.is_taken()) && alternative.tolerates(offer.device())
+    (alternative.has_admin_access || !offer.is_taken()) && alternative.tolerates(offer)
 }

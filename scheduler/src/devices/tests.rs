@@ -1,3 +1,5 @@
+mod extended_resources;
+
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
@@ -215,7 +217,7 @@ fn a_shareable_device_is_given_until_its_capacity_is_consumed() {
 }
 
 #[test]
-fn taints_and_binding_conditions_keep_claims_away() {
+fn taints_keep_claims_away_and_devices_with_binding_conditions_come_last() {
     let mut cluster = cluster();
     let tainted = |name: &str, effect: &str| json!({"name": name, "taints": [{"key": "hot", "effect": effect}]});
     let devices = [
@@ -224,8 +226,48 @@ fn taints_and_binding_conditions_keep_claims_away() {
         tainted("warm", "None"),
     ];
     publish(&mut cluster, "a", json!({"devices": devices}));
-    assert_eq!([one(&mut cluster, json!({})), one(&mut cluster, json!({}))], ["r=warm", NONE]);
+    assert_eq!([(); 3].map(|()| one(&mut cluster, json!({}))), ["r=warm", "r=late", NONE]);
     assert_eq!(one(&mut cluster, json!({"tolerations": [{"key": "hot", "operator": "Exists"}]})), "r=hot");
+}
+
+#[test]
+fn a_rule_taints_the_devices_that_it_selects() {
+    for (selector, effect, expected) in [
+        (json!({}), "NoExecute", NONE),
+        (json!({}), "None", "r=0"),
+        (Value::Null, "NoSchedule", "r=0"),
+        (json!({"driver": "gpu.io", "pool": "a", "device": "0"}), "NoSchedule", "r=1"),
+        (json!({"pool": "b"}), "NoSchedule", "r=0"),
+    ] {
+        let mut cluster = cluster();
+        publish(&mut cluster, "a", gpus(&[0, 0]));
+        let rule = json!({"spec": {"deviceSelector": selector, "taint": {"key": "hot", "effect": effect}}});
+        cluster.devices.taint_rules.push(serde_json::from_value(rule).expect("a rule"));
+        assert_eq!(one(&mut cluster, json!({})), expected, "{selector} {effect}");
+        assert_ne!(one(&mut cluster, json!({"tolerations": [{"key": "hot"}]})), NONE);
+    }
+}
+
+#[test]
+fn binding_conditions_hold_fail_or_time_out() {
+    let result = json!({"bindingConditions": ["Attached"], "bindingFailureConditions": ["Lost"]});
+    let allocation = json!({"allocationTimestamp": "1970-01-01T00:00:00Z", "devices": {"results": [result]}});
+    for (holding, second, expected) in
+        [("Other", 600, Some(false)), ("Other", 601, None), ("Attached", 601, Some(true)), ("Lost", 0, None)]
+    {
+        let condition = json!({"type": holding, "status": "True", "lastTransitionTime": "1970-01-01T00:00:00Z"});
+        let claim = json!({"status": {"allocation": allocation, "devices": [{"conditions": [condition]}]}});
+        let (claim, now) = (serde_json::from_value(claim).expect("a claim"), Timestamp::constant(second, 0));
+        assert_eq!(binding::is_ready(&claim, now).ok(), expected, "{holding} {second}");
+    }
+}
+
+#[test]
+fn a_range_of_capacity_may_have_fractions() {
+    let share = json!({"value": "1", "requestPolicy": {"validRange": {"min": "100m", "step": "200m"}}});
+    let device = serde_json::from_value(json!({"capacity": {"share": share}})).expect("a device");
+    let requested = serde_json::from_value(json!({"share": "350m"})).expect("a request");
+    assert_eq!(capacity::consumed(&device, &requested).expect("it fits")["share"].to_string(), "500m");
 }
 
 #[test]

@@ -38,7 +38,8 @@ pub(super) fn filter_with_usage(pod: &PodInfo, node: &NodeInfo, taken: &Resource
     let mut extended_reasons = Vec::new();
     for (name, asked) in &asked.scalars {
         let of = |resources: &Resources| resources.scalars.get(name).copied().unwrap_or_default();
-        if lacks(*asked, of(all), of(taken)) {
+        let is_claimed = of(all) == 0 && pod.device_classes().iter().any(|(resource, _)| resource == name);
+        if !is_claimed && lacks(*asked, of(all), of(taken)) {
             extended_reasons.push(format!("Insufficient {name}"));
         }
     }

@@ -8,10 +8,16 @@ use keelson_client::storage::{class_of_claim, volume_name};
 use super::{Plugin, Rejection};
 use crate::cluster::{NodeInfo, PodInfo, Storage};
 
-/// Rejects a node on which the pod's volumes would exceed a CSI driver's attach limit.
+/// Rejects a node on which the pod's volumes would exceed a CSI driver's attach limit, or that lacks a driver which must be there.
 pub fn filter(storage: &Storage, pod: &PodInfo, node: &NodeInfo) -> Result<(), Rejection> {
     if pod.claims.is_empty() || !pod.profile().uses(Plugin::NodeVolumeLimits) {
         return Ok(());
+    }
+    for driver in storage.drivers.missing_on(node.name()) {
+        if pod.claims.iter().any(|(claim, _)| driver_of(storage, claim) == Some(driver)) {
+            let reason = format!("{driver} CSI driver is not installed on the node");
+            return Err(Rejection::new(Plugin::NodeVolumeLimits, reason, true));
+        }
     }
     for (driver, limit) in storage.drivers.limits(node.name()) {
         let uses_driver = |claim: &&ObjectKey| driver_of(storage, claim) == Some(driver);
@@ -69,6 +75,21 @@ mod tests {
         assert_eq!(outcome(&cluster, &first), "a");
         place(&mut cluster, &first, "a");
         assert_eq!(outcome(&cluster, &second), "0/1 nodes are available: 1 node(s) exceed max volume count.");
+    }
+
+    #[test]
+    fn a_driver_can_keep_its_pods_from_nodes_that_lack_it() {
+        let mut cluster = cluster(&["a", "b"]);
+        let pod = user(&mut cluster, "pod");
+        let driver = from_value(json!({"spec": {"preventPodSchedulingIfMissing": true}})).expect("a driver");
+        cluster.storage.drivers.set_driver("driver", Some(&driver));
+        assert_eq!(
+            outcome(&cluster, &pod),
+            "0/2 nodes are available: 2 driver CSI driver is not installed on the node."
+        );
+        let node = from_value(json!({"spec": {"drivers": [{"name": "driver"}]}})).expect("a node");
+        cluster.storage.drivers.set_node("b", Some(&node));
+        assert_eq!(outcome(&cluster, &pod), "b");
     }
 
     #[test]

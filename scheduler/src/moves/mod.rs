@@ -70,7 +70,7 @@ async fn decide(
 ) -> Result<(), BoxError> {
     let (mut cluster, waiting) = caches.snapshot(client, profiles);
     let mut group = Group::around(volume, &cluster, &waiting);
-    successors::read(client, profiles, &mut group).await?;
+    successors::read(client, profiles, &cluster.devices, &mut group).await?;
     plan::anticipate(&mut cluster, requested);
     let to = match group.choose_target(&mut cluster) {
         Ok(to) => to,

@@ -80,7 +80,7 @@ async fn pair(
     mut group: Group,
     members: Vec<String>,
 ) -> Result<(), BoxError> {
-    successors::read(client, profiles, &mut group).await?;
+    successors::read(client, profiles, &cluster.devices, &mut group).await?;
     let present = standby_state(&group.volumes[0]).pair;
     let present = present.filter(|pair| cluster.node(&pair.node).is_some_and(|node| node.node.is_some()));
     let node = match (group.choose_standby(cluster), present) {

@@ -3,22 +3,28 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use jiff::Timestamp;
 use k8s_openapi::api::resource::v1::{AllocationResult, ResourceClaim};
 use keelson_client::events::EventType;
-use keelson_client::resource_claims::FINALIZER;
-use keelson_client::{Api, Cached, Error, Patch};
+use keelson_client::resource_claims::{FINALIZER, is_reserved_for};
+use keelson_client::{Api, Cached, DeleteOptions, Error, ObjectKey, Patch};
+use keelson_process::Backoff;
 use keelson_process::supervision::caught;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::Outcomes;
-use crate::cluster::{PodInfo, Write, allocation_of};
-use crate::devices::Plan;
+use crate::cluster::{Pod, PodInfo, Write, allocation_of};
+use crate::devices::{Plan, binding};
 
 /// Of an allocation whose claim others change at the same time.
 const ATTEMPTS: usize = 5;
 /// After this time the cache shows a write whose response was lost.
 const DOUBT: Duration = Duration::from_secs(30);
+/// The cache may never show a new claim that is deleted at once. After this time its devices count as free again.
+const NEW_CLAIM_TIMEOUT: Duration = Duration::from_secs(300);
+/// The time between two reads of a claim whose binding conditions do not hold yet.
+const BINDING_POLL: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(5));
 
 pub(crate) struct ClaimWrites {
     /// For each allocation of the plan.
@@ -29,14 +35,15 @@ pub(crate) struct ClaimWrites {
 impl Outcomes {
     /// Stops at the first write that fails. What was written stays: the next attempt uses it or takes it back.
     pub(crate) async fn write_claims(&self, pod: &PodInfo, plan: Plan) -> ClaimWrites {
-        let _slot = self.slots.acquire().await;
+        let slot = self.slots.acquire().await;
+        let awaited = plan.claims_with_binding_conditions();
         let api = self.client.namespaced::<ResourceClaim>(&pod.key.namespace);
         let consumer = json!({"resource": "pods", "name": &*pod.key.name, "uid": pod.uid()});
         let mut writes = ClaimWrites { allocations: Vec::new(), outcome: Ok(()) };
         for (claim, allocation) in plan.allocations {
             let mut write = Write::Refused;
             if writes.outcome.is_ok() {
-                let allocating = allocate(&api, &claim, &allocation, &consumer, &mut write);
+                let allocating = create_and_allocate(&api, &claim, &allocation, &consumer, &mut write);
                 writes.outcome = caught("claim-allocation", allocating).await.flatten();
             }
             writes.allocations.push((claim, write));
@@ -46,11 +53,51 @@ impl Outcomes {
                 writes.outcome = caught("claim-allocation", reserve(&api, &claim, &consumer)).await.flatten();
             }
         }
+        if let Some(status) = plan.extended.filter(|_| writes.outcome.is_ok()) {
+            let written = self.set_extended_status(&pod.key, pod.uid(), json!(status)).await.map(drop);
+            writes.outcome =
+                written.map_err(|error| format!("update pod {} ExtendedResourceClaimStatus: {error}", pod.key));
+        }
+        drop(slot);
+        if writes.outcome.is_ok() && !awaited.is_empty() {
+            let message = format!("waiting for binding conditions for device on node {}", plan.node);
+            self.tell(pod, pod, EventType::Normal, "BindingConditionsPending", message);
+            let ready = wait_for_binding_conditions(&api, &awaited, pod.uid());
+            writes.outcome = caught("claim-allocation", ready).await.flatten();
+        }
         if let Err(why) = &writes.outcome {
             let message = format!("running PreBind plugin \"DynamicResources\": {why}");
             self.tell(pod, pod, EventType::Warning, "FailedScheduling", message);
         }
         writes
+    }
+
+    /// Returns the pod as it is afterwards.
+    async fn set_extended_status(&self, pod: &ObjectKey, uid: &str, status: Value) -> Result<Value, Error> {
+        let patch = Patch::Merge(json!({"metadata": {"uid": uid}, "status": {"extendedResourceClaimStatus": status}}));
+        self.client.dynamic(&Pod::resource(), &pod.namespace).patch_status(&pod.name, &patch).await
+    }
+
+    /// Deletes the claim that an earlier attempt has created for the pod's extended resources, so that the next starts anew.
+    pub(crate) fn delete_extended_claim(&self, pod: &PodInfo, claim: Arc<ResourceClaim>) {
+        let (outcomes, pod, uid) = (self.clone(), pod.key.clone(), pod.uid().to_owned());
+        tokio::spawn(async move {
+            let _slot = outcomes.slots.acquire().await;
+            let (api, key) = (outcomes.client.namespaced::<ResourceClaim>(&pod.namespace), claim.key());
+            let deleted = async {
+                // A binding whose response was lost may have succeeded. The API server then keeps the status.
+                if outcomes.set_extended_status(&pod, &uid, Value::Null).await?["spec"]["nodeName"].is_string() {
+                    return Ok(());
+                }
+                let freed =
+                    json!({"metadata": {"uid": claim.uid()}, "status": {"allocation": null, "reservedFor": null}});
+                api.delete(&key.name, &DeleteOptions::of_uid(claim.uid())).await?;
+                api.patch_status(&key.name, &Patch::Merge(freed)).await.map(drop)
+            };
+            if let Some(error) = deleted.await.err().filter(|error| !error.is_not_found()) {
+                tracing::warn!(claim = %key, %error, "cannot delete the ResourceClaim for a pod's extended resources");
+            }
+        });
     }
 
     /// Unless the claim has changed, which wakes its pod anyway.
@@ -69,6 +116,49 @@ impl Outcomes {
             }
         });
     }
+}
+
+/// Ends with the timeout of [`binding::is_ready`] at the latest. A pod that is deleted loses its reservations, which ends it too.
+async fn wait_for_binding_conditions(
+    api: &Api<ResourceClaim>,
+    claims: &[ObjectKey],
+    pod_uid: &str,
+) -> Result<(), String> {
+    let mut poll = BINDING_POLL;
+    loop {
+        let mut are_ready = true;
+        for key in claims {
+            let claim = api.get(&key.name).await.map_err(|error| format!("get claim {key}: {error}"))?;
+            if !is_reserved_for(&claim, pod_uid) {
+                return Err(format!("claim {key} got deallocated in the meantime"));
+            }
+            are_ready &= binding::is_ready(&claim, Timestamp::now())?;
+        }
+        if are_ready {
+            return Ok(());
+        }
+        tokio::time::sleep(poll.fail()).await;
+    }
+}
+
+/// Only the claim for a pod's extended resources may not exist yet.
+async fn create_and_allocate(
+    api: &Api<ResourceClaim>,
+    claim: &ResourceClaim,
+    allocation: &AllocationResult,
+    consumer: &Value,
+    write: &mut Write,
+) -> Result<(), String> {
+    if !claim.uid().is_empty() {
+        return allocate(api, claim, allocation, consumer, write).await;
+    }
+    let created = api.create(claim).await;
+    let created = created.map_err(|error| format!("create claim for extended resources {}: {error}", claim.key()))?;
+    let outcome = allocate(api, &created, allocation, consumer, write).await;
+    if let Write::Committed(_) = write {
+        *write = Write::InDoubtUntil(Instant::now() + NEW_CLAIM_TIMEOUT);
+    }
+    outcome
 }
 
 async fn allocate(

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::resource::v1::{DeviceClass, ResourceClaim, ResourceSlice};
 use keelson_client::informer::{Informer, InformerOptions};
+use keelson_client::newer::DeviceTaintRule;
 use keelson_client::{Cached, Client, ObjectKey};
 use keelson_process::Shutdown;
 use tokio::time::Instant;
@@ -23,6 +24,7 @@ pub(crate) struct DeviceCaches {
     pub classes: Informer<DeviceClass>,
     pub slices: Informer<ResourceSlice>,
     pub claims: Informer<ResourceClaim>,
+    pub rules: Informer<DeviceTaintRule>,
 }
 
 impl DeviceCaches {
@@ -30,12 +32,16 @@ impl DeviceCaches {
         DeviceCaches {
             classes: Informer::start(client, InformerOptions::default(), shutdown),
             slices: Informer::start(client, InformerOptions::default(), shutdown),
+            rules: Informer::start(client, InformerOptions::default(), shutdown),
             claims: Informer::start(client, InformerOptions::default(), shutdown),
         }
     }
 
     pub async fn synced(&self) -> bool {
-        self.classes.synced().await && self.slices.synced().await && self.claims.synced().await
+        self.classes.synced().await
+            && self.slices.synced().await
+            && self.claims.synced().await
+            && self.rules.synced().await
     }
 }
 
@@ -47,10 +53,11 @@ impl Scheduler {
     pub(super) fn load_devices(&mut self, before: Devices) {
         self.cluster.devices = before.into_pending();
         self.allocating.clear();
-        let DeviceCaches { classes, slices, claims } = &self.caches.devices;
+        let DeviceCaches { classes, slices, claims, .. } = &self.caches.devices;
         let (classes, slices, claims) = (keys(classes), keys(slices), keys(claims));
         self.take_device_classes(&classes);
         self.take_slices(&slices);
+        self.take_taint_rules();
         self.take_resource_claims(&claims);
     }
 
@@ -61,6 +68,20 @@ impl Scheduler {
                 None => self.cluster.devices.classes.remove(&*key.name),
             };
         }
+        self.wake_claimants(true, &BTreeSet::new());
+    }
+
+    /// After a change of classes, the extended resources of waiting pods may come from elsewhere.
+    pub(super) fn look_up_classes_again(&mut self, changes: &mut Changes) {
+        for (key, pod) in self.caches.pods.store().iter() {
+            if pod.spec.node_name.is_none() && !pod.requests()[0].scalars.is_empty() {
+                self.take_pod(key, changes);
+            }
+        }
+    }
+
+    pub(super) fn take_taint_rules(&mut self) {
+        self.cluster.devices.taint_rules = self.caches.devices.rules.store().values().cloned().collect();
         self.wake_claimants(true, &BTreeSet::new());
     }
 
@@ -90,8 +111,9 @@ impl Scheduler {
         self.line.is_outdated = true;
         self.queue.release(Instant::now(), |pod, failed| {
             let mut names = pod.resource_claims().iter().filter_map(|reference| reference.name());
-            names.any(|name| all || claims.contains(&ObjectKey::new(&pod.key.namespace, name)))
-                && failed.contains(&filters::devices::PLUGIN)
+            let is_concerned = names.any(|name| all || claims.contains(&ObjectKey::new(&pod.key.namespace, name)))
+                || pod.extended_claim().is_some_and(|claim| all || claims.contains(&claim));
+            is_concerned && failed.contains(&filters::devices::PLUGIN)
         });
     }
 
@@ -142,6 +164,10 @@ impl Scheduler {
 
     /// For a pod that fits nowhere: frees a claim whose devices alone keep it from some node. Returns upstream's text on that.
     pub(super) fn deallocate_for(&self, pod: &PodInfo) -> &'static str {
+        if let Ok(Some(claim)) = devices::earlier_extended_claim(&self.cluster, pod) {
+            self.outcomes.delete_extended_claim(pod, claim);
+            return "deletion of ResourceClaim completed";
+        }
         if pod.resource_claims().is_empty() {
             return "no new claims to deallocate";
         }

@@ -22,6 +22,8 @@ impl Scheduler {
 
     pub(super) fn take_driver(&mut self, key: &ObjectKey, changes: &mut Changes) {
         self.cluster.storage.drivers.set_driver(&key.name, self.caches.drivers.get_key(key).as_deref());
+        // The driver may no longer keep its pods from the nodes that lack it.
+        changes.nodes.extend(self.cluster.nodes().map(|node| node.name().to_owned()));
         changes.volumes = true;
     }
 

@@ -1,6 +1,7 @@
 //! A CSI driver and its registrar for the end-to-end tests, to run in a pod. Volumes are directories below `/disks`; a raw one is
 //! a device full of zeros. It prints each call with the texts in it, and refuses calls that come out of order. While
-//! a file `/disks/METHOD` exists, that method does nothing and returns the gRPC code in the file.
+//! a file `/disks/METHOD` exists, that method does nothing and returns the gRPC code in the file. A node can attach as many
+//! volumes as `/disks/limit` says, up to 127.
 
 mod plugin_protocol;
 
@@ -65,7 +66,8 @@ fn respond(method: &str, request: &[u8]) -> Result<Vec<u8>> {
         }
         "NodeGetInfo" => {
             let segment = [put(1, "disks.keelson.test/rack"), put(2, "left")].concat();
-            return Ok([put(1, format!("id-of-{node}")), put(3, put(1, segment))].concat());
+            let limit = fs::read_to_string("/disks/limit").unwrap_or_default().parse().unwrap_or(0);
+            return Ok([put(1, format!("id-of-{node}")), vec![16, limit], put(3, put(1, segment))].concat());
         }
         // It stages and expands.
         "NodeGetCapabilities" => return Ok([1, 3].map(|ability| put(1, put(1, [8, ability]))).concat()),

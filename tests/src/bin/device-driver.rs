@@ -3,7 +3,8 @@
 //! - `keelson.test/gadget` registers at `kubelet.sock`. It has the devices g0 to g2, prefers the last, and gives no container all
 //!   three. g2 is unhealthy while the file `/broken` exists.
 //! - `keelson.test/widget` registers in the plugin registry, and has the device w0.
-//! - `dra.keelson.test` writes a CDI spec for each claim that it prepares. It unprepares none while `/broken` exists.
+//! - `dra.keelson.test` writes a CDI spec for each claim that it prepares. While `/broken` exists, it unprepares none and calls
+//!   their devices unhealthy.
 
 mod plugin_protocol;
 
@@ -69,7 +70,7 @@ async fn register() -> Result<()> {
 async fn serve(socket: &'static str, request: Request<Incoming>) -> Result<Response<Body>> {
     let method = request.uri().path().rsplit('/').next().unwrap_or_default().to_owned();
     let body = request.into_body().collect().await?.to_bytes();
-    if method == "ListAndWatch" {
+    if method == "ListAndWatch" || method == "NodeWatchResources" {
         return list_and_watch(socket);
     }
     match respond(socket, &method, &body[5..]) {
@@ -88,7 +89,14 @@ fn list_and_watch(socket: &'static str) -> Result<Response<Body>> {
         loop {
             let health = |id: &str| if id == "g2" && is_broken() { "Unhealthy" } else { "Healthy" };
             let ids = if socket == GADGETS { &["g0", "g1", "g2"][..] } else { &["w0"] };
-            let list: Vec<u8> = ids.iter().flat_map(|id| put(1, [put(1, id), put(2, health(id))].concat())).collect();
+            let list: Vec<u8> = match socket {
+                // Field 2 is the health: 1 for healthy, 2 for unhealthy.
+                DRA => put(
+                    1,
+                    [put(1, [put(1, "pool"), put(2, "device")].concat()), vec![16, 1 + u8::from(is_broken())]].concat(),
+                ),
+                _ => ids.iter().flat_map(|id| put(1, [put(1, id), put(2, health(id))].concat())).collect(),
+            };
             if sender.send(Ok(Frame::data(frame(&list)))).await.is_err() {
                 return;
             }
@@ -105,7 +113,8 @@ fn respond(socket: &str, method: &str, request: &[u8]) -> Result<Vec<u8>> {
     let texts = |message, number| fields(message, number).map(String::from_utf8_lossy).collect::<Vec<_>>();
     Ok(match method {
         "GetInfo" if socket == DRA => {
-            [put(1, "DRAPlugin"), put(2, "dra.keelson.test"), put(4, "v1.DRAPlugin")].concat()
+            [put(1, "DRAPlugin"), put(2, "dra.keelson.test"), put(4, "v1.DRAPlugin"), put(4, "v1.DRAResourceHealth")]
+                .concat()
         }
         "GetInfo" => [put(1, "DevicePlugin"), put(2, "keelson.test/widget"), put(4, "v1beta1")].concat(),
         // It wants PreStartContainer, and has GetPreferredAllocation.
@@ -143,7 +152,7 @@ fn prepare(uid: &str, name: &str) -> Result<Vec<u8>> {
         json!({"env": [format!("CLAIM={name}")], "deviceNodes": [{"path": "/dev/claimed", "hostPath": "/dev/zero"}]});
     let spec = json!({"cdiVersion": "0.5.0", "kind": "keelson.test/claim", "devices": [{"name": uid, "containerEdits": edits}]});
     fs::write(spec_file(uid), spec.to_string())?;
-    Ok(put(1, put(4, format!("keelson.test/claim={uid}"))))
+    Ok(put(1, [put(2, "pool"), put(3, "device"), put(4, format!("keelson.test/claim={uid}"))].concat()))
 }
 
 fn unprepare(uid: &str) -> Result<Vec<u8>> {

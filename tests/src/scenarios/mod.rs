@@ -12,6 +12,7 @@ mod configuration;
 mod conformance;
 mod custom_names;
 mod disks;
+mod exclusive_cpus;
 mod explain;
 mod faults;
 mod gateway_api;
@@ -127,7 +128,7 @@ pub fn long() -> Vec<Scenario<World>> {
         .chain(liveness::LONG)
         .chain(hangs::LONG)
         .chain(incarnations::LONG)
-        .chain([paths::LONG, store_power::LONG, tenfold::LONG])
+        .chain([exclusive_cpus::LONG, paths::LONG, store_power::LONG, tenfold::LONG])
         .chain(disks::LONG)
         .chain([custom_names::LONG, rented_machines::LONG, service_cidrs::LONG])
         .collect()

@@ -4,8 +4,9 @@ use jiff::Timestamp;
 use keelson_objects::quantity::Quantity;
 use serde_json::Value;
 
-use super::{scopes, usage};
+use super::{devices, scopes, usage};
 use crate::amounts::{self, Amounts};
+use crate::cluster::Cluster;
 use crate::fields::{Fields, FieldsMut};
 use crate::registry::Kind;
 
@@ -20,7 +21,22 @@ pub struct Purchase<'a> {
 /// The quota as it is with the object in it; None if it is not about the object, or not concerned by the change. An error
 /// says why the object has to stay out.
 pub fn charge(quota: &Value, purchase: &Purchase<'_>) -> Result<Option<Value>, String> {
-    let Purchase { kind, object, old, now } = purchase;
+    charge_by(quota, purchase, &|measure, object| usage::of(purchase.kind, measure, object, purchase.now))
+}
+
+/// Does what [`charge`] does, and also charges a ResourceClaim for the extended resources of the cluster's DeviceClasses.
+pub(crate) fn charge_in(cluster: &Cluster, quota: &Value, purchase: &Purchase<'_>) -> Result<Option<Value>, String> {
+    charge_by(quota, purchase, &|measure, object| {
+        devices::usage_in(cluster, purchase.kind, measure, object, purchase.now)
+    })
+}
+
+fn charge_by(
+    quota: &Value,
+    purchase: &Purchase<'_>,
+    usage_of: &dyn Fn(usage::Measure, &Value) -> Amounts,
+) -> Result<Option<Value>, String> {
+    let Purchase { kind, object, old, .. } = purchase;
     let Some(measure) = usage::measure(kind) else { return Ok(None) };
     let name = quota.sub("metadata").text("name");
     let status = quota.sub("status");
@@ -30,9 +46,9 @@ pub fn charge(quota: &Value, purchase: &Purchase<'_>) -> Result<Option<Value>, S
         return Ok(None);
     }
     let names: Vec<&str> = hard.keys().map(String::as_str).collect();
-    let mut cost = usage::of(kind, measure, object, *now);
+    let mut cost = usage_of(measure, object);
     if let Some(old) = old.filter(|old| scopes::cover(quota, measure, old)) {
-        let paid = usage::of(kind, measure, old, *now);
+        let paid = usage_of(measure, old);
         cost.iter_mut().for_each(|(name, amount)| *amount -= paid.get(name).copied().unwrap_or(Quantity::ZERO));
     } else if measure == usage::Measure::Pods
         && let Some(unsaid) = usage::unsaid(object.sub("spec"), &names)

@@ -7,6 +7,7 @@
 
 mod aggregated;
 pub mod charge;
+mod devices;
 pub mod recount;
 mod scopes;
 mod usage;

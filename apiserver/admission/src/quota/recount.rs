@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::sync::Notify;
 
-use super::{RESOURCE, aggregated::Counts, scopes, usage};
+use super::{RESOURCE, aggregated::Counts, devices, scopes, usage};
 use crate::amounts::{self, Amounts};
 use crate::cache::{Entry, Snapshot, encode};
 use crate::cluster::Cluster;
@@ -175,9 +175,10 @@ async fn count(
     // All that was paid for is among what is counted.
     cluster.cache().reached(newest).await?;
     let objects: Vec<_> = kinds.into_iter().map(|kind| (cluster.cache().snapshot(&kind), kind)).collect();
-    let own = namespace.to_owned();
+    let (own, shared) = (namespace.to_owned(), cluster.clone());
     let counted = tokio::task::spawn_blocking(move || {
-        let count = |quota: Arc<Entry>| Some((recounted(&quota.value().ok()?, &own, &objects, &elsewhere)?, quota));
+        let count =
+            |quota: Arc<Entry>| Some((recounted(&shared, &quota.value().ok()?, &own, &objects, &elsewhere)?, quota));
         quotas.into_iter().filter_map(count).collect::<Vec<_>>()
     });
     let mut is_done = true;
@@ -197,13 +198,14 @@ async fn count(
 
 /// The quota with what is used now; None if that is what it says.
 fn recounted(
+    cluster: &Cluster,
     quota: &Value,
     namespace: &str,
     objects: &[(Arc<Snapshot>, Arc<Kind>)],
     elsewhere: &Amounts,
 ) -> Option<Value> {
     let hard = amounts::read(quota.sub("spec").sub("hard"));
-    let mut used = used(quota, &hard, namespace, objects);
+    let mut used = used(cluster, quota, &hard, namespace, objects);
     for (name, amount) in &mut used {
         *amount = elsewhere.get(name).copied().unwrap_or(*amount);
     }
@@ -216,7 +218,13 @@ fn recounted(
     Some(recounted)
 }
 
-fn used(quota: &Value, hard: &Amounts, namespace: &str, objects: &[(Arc<Snapshot>, Arc<Kind>)]) -> Amounts {
+fn used(
+    cluster: &Cluster,
+    quota: &Value,
+    hard: &Amounts,
+    namespace: &str,
+    objects: &[(Arc<Snapshot>, Arc<Kind>)],
+) -> Amounts {
     let now = Timestamp::now();
     let mut used: Amounts = hard.keys().map(|name| (name.clone(), Default::default())).collect();
     for (snapshot, kind) in objects {
@@ -231,7 +239,7 @@ fn used(quota: &Value, hard: &Amounts, namespace: &str, objects: &[(Arc<Snapshot
         };
         for object in snapshot.in_namespace(namespace).filter_map(read) {
             if scopes::cover(quota, measure, &object) {
-                let mut more = usage::of(kind, measure, &object, now);
+                let mut more = devices::usage_in(cluster, kind, measure, &object, now);
                 more.retain(|name, _| hard.contains_key(name));
                 amounts::add(&mut used, &more);
             }

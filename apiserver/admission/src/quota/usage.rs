@@ -10,7 +10,9 @@ use crate::registry::{Kind, Verb};
 use crate::validation::quantities::{is_extended, is_huge_pages, is_native};
 
 const OF_CLASS: &str = ".storageclass.storage.k8s.io/";
-const DEVICES_OF_CLASS: &str = ".deviceclass.resource.k8s.io/devices";
+/// Every DeviceClass is an extended resource, by its name after this prefix.
+pub const CLASS_RESOURCE: &str = "deviceclass.resource.kubernetes.io/";
+pub const DEVICES_OF_CLASS: &str = ".deviceclass.resource.k8s.io/devices";
 /// What a request for all devices counts as: the most that a ResourceClaim can be allocated.
 const ALL_DEVICES: i64 = 32;
 const CLAIMS: &str = "persistentvolumeclaims";
@@ -62,7 +64,7 @@ pub fn is_about(name: &str, kind: &Kind, measure: Measure) -> bool {
                     || name == STORAGE
                     || name.split_once(OF_CLASS).is_some_and(|(_, rest)| rest == CLAIMS || rest == STORAGE)
             }
-            Measure::ResourceClaims => name.ends_with(DEVICES_OF_CLASS),
+            Measure::ResourceClaims => name.ends_with(DEVICES_OF_CLASS) || is_extended_request(name),
             Measure::Number => has_bare_name && BARE.contains(&name),
         }
 }
@@ -70,7 +72,11 @@ pub fn is_about(name: &str, kind: &Kind, measure: Measure) -> bool {
 fn is_compute(name: &str) -> bool {
     let requested = name.strip_prefix("requests.");
     let named = requested.or(name.strip_prefix("limits.")).unwrap_or(name);
-    COMPUTE.contains(&named) || is_huge_pages(requested.unwrap_or(name)) || requested.is_some_and(|_| !is_native(name))
+    COMPUTE.contains(&named) || is_huge_pages(requested.unwrap_or(name)) || is_extended_request(name)
+}
+
+fn is_extended_request(name: &str) -> bool {
+    name.strip_prefix("requests.").is_some_and(|resource| !is_native(resource) || resource.starts_with(CLASS_RESOURCE))
 }
 
 pub fn of(kind: &Kind, measure: Measure, object: &Value, now: Timestamp) -> Amounts {
@@ -93,7 +99,7 @@ pub fn of(kind: &Kind, measure: Measure, object: &Value, now: Timestamp) -> Amou
 }
 
 /// It has ended, or should have long ago: the node may be lost.
-fn is_over(pod: &Value, now: Timestamp) -> bool {
+pub fn is_over(pod: &Value, now: Timestamp) -> bool {
     let grace = meta::deletion_grace_period_seconds(pod).unwrap_or(0);
     let due = meta::deletion_timestamp(pod).and_then(time::parse);
     matches!(pod.sub("status").text("phase"), "Succeeded" | "Failed")
@@ -113,7 +119,7 @@ fn named(requests: &Amounts, limits: &Amounts) -> Amounts {
         if is_plain {
             used.insert(name.clone(), *amount);
         }
-        if is_plain || is_extended(name) {
+        if is_plain || is_extended(name) || name.starts_with(CLASS_RESOURCE) {
             used.insert(format!("requests.{name}"), *amount);
         }
     }

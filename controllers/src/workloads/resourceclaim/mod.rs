@@ -21,7 +21,7 @@ pub const ENTRY: Entry = Entry { name: "resourceclaim-controller", prepare: |_| 
 
 async fn start(context: Arc<Context>) {
     let pods: Informer<Pod> = context.informer();
-    let claims: Informer<ResourceClaim> = context.own_informer(InformerOptions::default());
+    let claims: Informer<ResourceClaim> = context.informer();
     let templates: Informer<ResourceClaimTemplate> = context.own_informer(InformerOptions::default());
     tokio::join!(pods.synced(), claims.synced(), templates.synced());
     let (client, pod_queue, claim_queue) = (&context.client, context.queue(), context.queue());
@@ -53,14 +53,9 @@ async fn follow_pods(
         }
     };
     let release = |pod: &Pod| {
-        for (_, reference) in pod.claim_references() {
-            reference
-                .name()
-                .into_iter()
-                .for_each(|name| claim_queue.add(ObjectKey::new(meta::namespace(&pod.metadata), name)));
-        }
+        pod.claim_names().for_each(|name| claim_queue.add(ObjectKey::new(meta::namespace(&pod.metadata), &name)));
     };
-    let mut changes = pods.subscribe_to(|pod| !pod.claim_entries().is_empty());
+    let mut changes = pods.subscribe_to(|pod| !pod.claim_entries().is_empty() || pod.claim_names().next().is_some());
     while let Some(event) = changes.next().await {
         match event {
             Event::Applied { old, new } => {

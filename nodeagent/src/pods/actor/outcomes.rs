@@ -5,7 +5,7 @@ use k8s_openapi::api::core::v1::{LinuxContainerUser, ResourceRequirements};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::super::memory::{ImageState, Operation, PreviousInstance, Verdict};
-use super::super::message::{Done, Failure};
+use super::super::message::{ATTACHMENT_LIMIT, Done, Failure};
 use super::super::observation::{Container, Sandbox};
 use super::super::plan::Resized;
 use super::super::{admission, restart_all};
@@ -213,6 +213,9 @@ impl PodActor {
                 self.memory.stopping.remove(name);
             }
             Operation::CreateSandbox if !failure.retry => self.reject_after_admission(failure.reason.as_ref(), now),
+            Operation::MountVolumes => {
+                self.reject_after_admission(failure.reason.as_ref().filter(|one| one.reason == ATTACHMENT_LIMIT), now)
+            }
             Operation::Resize => self.memory.resize_failure = Some(failure.message),
             _ => {}
         }
@@ -220,7 +223,7 @@ impl PodActor {
         self.memory.retry_later(operation, now, policy);
     }
 
-    /// Fails a pod that a device plugin has rejected, as if admission had rejected it. Does nothing for `None`.
+    /// Fails a pod that a device plugin or a CSI driver has rejected, as if admission had rejected it. Does nothing for `None`.
     fn reject_after_admission(&mut self, rejection: Option<&Reason>, now: Timestamp) {
         let Some(rejection) = rejection else { return };
         let mut owners = self.pod.metadata.owner_references.iter().flatten();

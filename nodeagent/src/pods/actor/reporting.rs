@@ -105,7 +105,7 @@ impl PodActor {
         crate::metrics::terminations(&self.wanted, &status);
         self.wanted = status;
         let devices = &self.factory.context.devices;
-        devices.show_health(spec::uid(&self.pod), &mut self.wanted);
+        devices.show_health(&self.pod, &mut self.wanted);
     }
 
     /// Starts the operation that patches the pod's status. If the pod `has_ended`, its state file is flushed first.

@@ -63,6 +63,7 @@ pub(super) fn lacks(pod: &Pod, host: Host<'_>, others: &[Arc<Pod>]) -> Vec<Lack>
 /// Its requests, and one of the node's pods.
 pub(super) fn taken_by(pod: &Pod) -> Amounts {
     let mut taken = requests(spec::spec(pod));
+    taken.retain(|name, _| !(name.contains('/') && spec::is_claimed(pod, name)));
     taken.insert(PODS.to_owned(), 1);
     taken
 }

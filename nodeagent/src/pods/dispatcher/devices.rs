@@ -14,8 +14,11 @@ impl Dispatcher {
     /// Returns a rejection if the pod requests more devices of a plugin than `others` leave available.
     pub(super) fn lacking_devices(&self, pod: &Pod, others: &[Arc<Pod>]) -> Option<Reason> {
         self.context.devices.supply().into_iter().find_map(|(resource, supply)| {
-            let requested = Some(admission::requested(pod, &resource)).filter(|count| *count > 0)?;
-            let used = others.iter().map(|other| admission::requested(other, &resource)).fold(0, i64::saturating_add);
+            let of_plugin = |pod: &Pod| {
+                if crate::spec::is_claimed(pod, &resource) { 0 } else { admission::requested(pod, &resource) }
+            };
+            let requested = Some(of_plugin(pod)).filter(|count| *count > 0)?;
+            let used = others.iter().map(|other| of_plugin(other)).fold(0, i64::saturating_add);
             let available = supply.saturating_sub(used).max(0);
             (requested > available)
                 .then(|| devices::rejection(&devices::shortage(&resource, requested, available, supply)))

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::Pod;
 
 use super::super::admission::{self, Host};
-use super::super::{allocation, cgroups};
+use super::super::{allocation, cgroups, qos, swap};
 use super::{Dispatcher, Entry};
 use crate::events::{PodEvents, Reason};
 use crate::spec;
@@ -30,7 +30,8 @@ impl Dispatcher {
             apparmor: self.apparmor,
             sysctls: &facts.unsafe_sysctls,
         };
-        let obstacle = admission::unallocatable(pod, host, &others);
+        let forbidden = self.forbidden_resize(&allocation::applied(pod, &entry.allocation), pod);
+        let obstacle = forbidden.or_else(|| admission::unallocatable(pod, host, &others));
         self.announce_resize(pod, obstacle.as_ref());
         let Some(entry) = self.entries.get_mut(uid) else { return pod.clone() };
         if obstacle.is_none() {
@@ -38,6 +39,17 @@ impl Dispatcher {
         }
         *entry.pending.lock() = obstacle;
         allocation::applied(pod, &entry.allocation)
+    }
+
+    /// Returns upstream's reason if the node's CPU or swap policy rules the resize out.
+    fn forbidden_resize(&self, present: &Pod, wanted: &Pod) -> Option<Reason> {
+        let context = &self.context;
+        if swap::forbids_resize(present, wanted, context.swap_for_pods, context.node.memory_capacity) {
+            return Some(Reason::new("Infeasible", "In-place resize of containers with swap is not supported."));
+        }
+        let message = "Resize is infeasible for Guaranteed Pods alongside CPU Manager policy \"static\"";
+        (qos::class(wanted) == qos::Class::Guaranteed && context.cpus.forbids_resize(present, wanted))
+            .then(|| Reason::new("Infeasible", message))
     }
 
     /// Emits a ResizeStarted event, or a warning with the `obstacle` unless the resize was already pending for that reason.

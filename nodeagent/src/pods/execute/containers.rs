@@ -62,8 +62,9 @@ impl Job {
             self.events.warning(name, "Failed", &format!("Error: {}", failure.message));
         })?;
         self.events.normal(name, "Created", "Container created");
-        let (gate, pod) = (self.context.lease_gate.clone(), self.pod.clone());
-        match self.context.runtime.start_container_with(&made.id, redaction, move || gate.check(&pod)).await {
+        let (job, created) = (self.clone(), made.clone());
+        let gate = move || job.apply_node_policies(&created).and_then(|()| job.context.lease_gate.check(&job.pod));
+        match self.context.runtime.start_container_with(&made.id, redaction, gate).await {
             Ok(started) => {
                 self.events.normal(name, "Started", "Container started");
                 Ok(Done::Container(started))
@@ -214,7 +215,7 @@ impl Job {
             mounts,
             devices: Vec::new(),
             security: security::merged_with(&self.pod, container, defaults),
-            resources: cgroups::of_container_in(&self.pod, container),
+            resources: self.container_limits(container),
             oom_score_adj: cgroups::oom_score_adj(&self.pod, container, node.memory_capacity),
             tty: container.tty.unwrap_or(false),
             stdin: container.stdin.unwrap_or(false),

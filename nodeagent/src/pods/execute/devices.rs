@@ -44,7 +44,7 @@ impl Job {
 
     /// Returns what the pod's devices add to a container that is about to be created, and the container's huge page limits.
     pub(super) async fn devices_of(&self, container: &Container) -> Result<(Given, Extras), String> {
-        let (given, extras) = self.context.devices.before_start(spec::uid(&self.pod), container).await?;
+        let (given, extras) = self.context.devices.before_start(&self.pod, container).await?;
         // A container without a limit of its own gets the pod's, or no pages at all.
         let limit = |pool: &huge_pages::Pool| HugePageLimit {
             page_size: pool.cgroup_size(),

@@ -17,6 +17,7 @@ impl Job {
     pub(super) async fn release_resources(&self) -> Result<(), Failure> {
         let (runtime, cgroup) = (&self.context.runtime, self.cgroup());
         let emptied = runtime.empty_cgroup(&cgroup).await.map_err(|error| self.report_kill_failure(error))?;
+        self.release_cpus().await?;
         self.release_volumes(&emptied).await?;
         self.release_devices().await?;
         runtime.damage().forget_pod((spec::namespace(&self.pod), spec::name(&self.pod)));

@@ -6,6 +6,7 @@ mod devices;
 mod ending;
 mod hung_volumes;
 mod image_volumes;
+mod limits;
 mod resize;
 mod sandbox;
 mod traffic;

@@ -13,10 +13,10 @@ impl Job {
     /// container exits, it may use more than they allow.
     pub(super) async fn resize(&self, containers: Vec<Resized>) -> Result<Done, Failure> {
         let runtime = &self.context.runtime;
-        let (group, of_pod) = (cgroups::parent(&self.context.node.cgroup_root, &self.pod), cgroups::of_pod(&self.pod));
+        let (group, of_pod) = (cgroups::parent(&self.context.node.cgroup_root, &self.pod), self.pod_limits());
         let settings = |resized: &Resized| {
             let (container, _) = spec::find_container(&self.pod, &resized.container)?;
-            Some(cgroups::of_container_in(&self.pod, container))
+            Some(self.container_limits(container))
         };
         let settings: Vec<_> = containers.iter().filter_map(|resized| Some((resized, settings(resized)?))).collect();
         for (Resized { container, id, .. }, settings) in settings.iter().filter(|(resized, _)| !resized.restart) {
@@ -32,7 +32,7 @@ impl Job {
         for (resized, settings) in settings.iter().filter(|(resized, _)| !resized.restart) {
             match runtime.limit_container(&resized.id, settings).await {
                 Err(error) if !error.is_not_found() => return Err(error.into()),
-                _ => {}
+                _ => self.allow_swap(&resized.container, &resized.id)?,
             }
         }
         if is_last {

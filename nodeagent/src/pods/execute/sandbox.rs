@@ -36,6 +36,7 @@ impl Job {
         // containerd may have forgotten containers that still run.
         self.context.runtime.empty_cgroup(&self.cgroup()).await.map_err(|error| self.report_sandbox_failure(error))?;
         self.provide_devices().await?;
+        self.provide_cpus().await?;
         let handler = self.runtime_handler().await.map_err(|error| self.report_sandbox_failure(error))?;
         let spec = SandboxSpec { handler, ..self.sandbox_spec(attempt) };
         self.check_host_ports(&spec).await.map_err(|error| self.report_sandbox_failure(error))?;
@@ -146,7 +147,7 @@ impl Job {
             attempt,
             cgroup_parent: cgroups::parent(&node.cgroup_root, &self.pod),
             handler: String::new(),
-            resources: Resources { pids_limit: node.pod_max_pids, ..cgroups::of_pod(&self.pod) },
+            resources: Resources { pids_limit: node.pod_max_pids, ..self.pod_limits() },
             hostname,
             short_hostname: dns::short_hostname(&self.pod),
             dns,

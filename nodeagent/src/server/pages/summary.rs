@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use super::disks::{Disks, FileSystem, Volume};
 use super::sample::{Counted, Interface, Running, Sample};
+use crate::machine::readings::meminfo;
 use crate::runtime::{Count, Space};
 
 struct Summary<'a> {
@@ -31,6 +32,7 @@ impl Summary<'_> {
         let images = self.part_of(self.disks.of_images, Space { bytes: self.disks.images, inodes: 0 });
         let written =
             self.part_of(self.disks.of_images, self.disks.containers.values().map(|(written, _)| *written).sum());
+        let [swap, free_swap] = ["SwapTotal", "SwapFree"].map(|field| meminfo(field).unwrap_or(0));
         json!({
             "nodeName": sample.node,
             "startTime": sample.booted.map(time),
@@ -41,6 +43,7 @@ impl Summary<'_> {
                 "usageBytes": sample.node_memory,
                 "workingSetBytes": sample.node_memory,
             },
+            "swap": {"time": at, "swapAvailableBytes": free_swap, "swapUsageBytes": swap.saturating_sub(free_swap)},
             "network": self.network(&sample.node_interfaces),
             "fs": self.file_system(&self.disks.node),
             "runtime": {"imageFs": images, "containerFs": written},
@@ -61,6 +64,7 @@ impl Summary<'_> {
             "containers": all.iter().map(|one| self.container(one)).collect::<Vec<_>>(),
             "cpu": self.cpu(running.sum(|one| one.usage.cpu_nanoseconds), rate),
             "memory": self.memory(all),
+            "swap": self.swap(all),
             "network": self.network(&running.interfaces),
             "volume": volumes.iter().map(|volume| self.volume(volume)).collect::<Vec<_>>(),
             "ephemeral-storage": self.part_of(self.disks.node, ephemeral),
@@ -75,6 +79,7 @@ impl Summary<'_> {
             "startTime": time(one.started_at),
             "cpu": self.cpu(one.usage.cpu_nanoseconds, self.rate(one)),
             "memory": self.memory(std::slice::from_ref(one)),
+            "swap": self.swap(std::slice::from_ref(one)),
             "rootfs": space.map(|(written, _)| self.part_of(self.disks.of_images, *written)),
             "logs": space.map(|(_, logs)| self.part_of(self.disks.of_logs, *logs)),
         })
@@ -104,6 +109,10 @@ impl Summary<'_> {
             "pageFaults": count(Count::PageFaults),
             "majorPageFaults": count(Count::MajorPageFaults),
         })
+    }
+
+    fn swap(&self, all: &[Counted]) -> Value {
+        json!({"time": self.at, "swapUsageBytes": all.iter().map(|one| one.counts.get(Count::Swap)).sum::<Option<u64>>()})
     }
 
     /// `eth0` stands at the top, too.

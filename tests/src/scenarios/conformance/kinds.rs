@@ -17,6 +17,7 @@ pub const SPECS: &[Spec] = &[
     ("should support IPAddress API operations", |stage| addresses().run(stage)),
     ("should support ServiceCIDR API operations", the_default_range_is_read),
     ("resource.k8s.io/v1 DeviceClass", |stage| device_classes().run(stage)),
+    ("resource.k8s.io/v1 DeviceTaintRule", device_taint_rules),
     ("resource.k8s.io/v1 ResourceClaim", |stage| device_claims().run(stage)),
     ("resource.k8s.io/v1 ResourceClaimTemplate", |stage| device_claim_templates().run(stage)),
     ("resource.k8s.io/v1 ResourceSlice", |stage| device_slices().run(stage)),
@@ -136,6 +137,21 @@ fn device_classes() -> LifeCycle {
         patches: &[STRATEGIC],
         ..changing("DeviceClass", spec, "selectors", ["1 == 0", "2 == 0"].map(selectors))
     }
+}
+
+/// The rules select no device. A controller writes their status too, so that is changed when the controller is done.
+fn device_taint_rules(stage: &Stage) -> Result<()> {
+    let spec = json!({ "taint": { "key": "testing", "effect": "NoExecute" } });
+    let cycle = changing("DeviceTaintRule", spec.clone(), "taint", of("effect", ["NoSchedule", "None"]));
+    LifeCycle { patches: &[STRATEGIC, MERGE, OPERATIONS], ..cycle }.run(stage)?;
+
+    stage.put("DeviceTaintRule", &stage.name, json!({ "spec": spec }))?;
+    let (rules, status) = (stage.all("DeviceTaintRule"), format!("{}/status", stage.name));
+    rules.watch("?")?.until(|_, rule| rule["status"]["conditions"][0]["reason"] == "NotStarted")?;
+    let [patched, updated] = of("status", conditions("2024-01-01T00:00:00Z".into()));
+    assert_has(&rules.patch(&status, MERGE, &patched)?, &patched);
+    assert_has(&rules.update(&status, |rule| rule["status"] = updated["status"].clone())?, &updated);
+    rules.delete(&stage.name).map(drop)
 }
 
 fn one_device() -> Value {

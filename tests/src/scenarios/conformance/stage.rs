@@ -30,7 +30,7 @@ const APIS: [(&str, &str, &str); 13] = [
     ("discovery.k8s.io/v1", "EndpointSlice", ""),
     ("flowcontrol.apiserver.k8s.io/v1", "", "FlowSchema PriorityLevelConfiguration"),
     ("networking.k8s.io/v1", "", "IPAddress ServiceCIDR"),
-    ("resource.k8s.io/v1", "ResourceClaim ResourceClaimTemplate", "DeviceClass ResourceSlice"),
+    ("resource.k8s.io/v1", "ResourceClaim ResourceClaimTemplate", "DeviceClass DeviceTaintRule ResourceSlice"),
     ("scheduling.k8s.io/v1", "", "PriorityClass"),
     ("storage.k8s.io/v1", "", "CSINode StorageClass VolumeAttachment VolumeAttributesClass"),
     ("storagemigration.k8s.io/v1", "", "StorageVersionMigration"),

@@ -12,7 +12,7 @@ pub const SCENARIOS: [Scenario<World>; 2] =
     [Scenario::alone("pods-devices-of-plugins", plugins), Scenario::alone("pods-devices-of-claims", claims)];
 
 const GADGET: &str = "keelson.test/gadget";
-const RESOURCES: &str = "/apis/resource.k8s.io/v1";
+pub const RESOURCES: &str = "/apis/resource.k8s.io/v1";
 
 fn plugins(world: &mut World) -> Result<()> {
     let kubectl = world.namespace("device-plugins")?;
@@ -102,7 +102,10 @@ fn claims(world: &mut World) -> Result<()> {
     }
 
     // A pod has ended, and its device goes to the next, only when the driver has it back.
+    let health = "/status/containerStatuses/0/allocatedResourcesStatus/0/resources/0/health";
+    shows(&kubectl, "one", health, &json!("Healthy"))?;
     shell(&kubectl, "driver", "touch /broken")?;
+    shows(&kubectl, "one", health, &json!("Unhealthy"))?;
     using("job", "resourceClaimTemplateName", "large", "echo $CLAIM")?;
     event(&kubectl, "job", "FailedUnprepareDynamicResources", "the device is busy")?;
     using("next", "resourceClaimTemplateName", "large", "true")?;
@@ -133,7 +136,7 @@ fn claims(world: &mut World) -> Result<()> {
     kubectl.run("delete deviceclass/test resourceslice/test --ignore-not-found").map(drop)
 }
 
-fn install(world: &World, kubectl: &Kubectl) -> Result<()> {
+pub fn install(world: &World, kubectl: &Kubectl) -> Result<()> {
     let image = world.registry()?.push(&device_driver()?, "device-driver", "1")?;
     let paths = ["/var/lib/kubelet/device-plugins", "/var/lib/kubelet/plugins_registry", "/var/run/cdi"];
     let name = |path: &str| path.rsplit(['/', '_']).next().unwrap_or_default().to_owned();

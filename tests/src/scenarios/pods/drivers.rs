@@ -4,11 +4,12 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::{Value, json};
 
-use super::{create, event, idle, phase, shell};
+use super::{create, event, idle, phase, shell, shows};
 use crate::harness::{Kubectl, Result, Scenario, csi_driver, eventually};
 use crate::scenarios::World;
 
-pub const SCENARIOS: [Scenario<World>; 1] = [Scenario::alone("pods-csi-driver", story)];
+pub const SCENARIOS: [Scenario<World>; 2] =
+    [Scenario::alone("pods-csi-driver", story), Scenario::alone("pods-csi-attachment-limit", attachment_limit).slow()];
 
 const DRIVER: &str = "disks.keelson.test";
 const STORAGE: &str = "/apis/storage.k8s.io/v1";
@@ -108,6 +109,36 @@ fn story(world: &mut World) -> Result<()> {
         .map(drop)
 }
 
+fn attachment_limit(world: &mut World) -> Result<()> {
+    let kubectl = world.namespace("csi-limit")?;
+    install(world, &kubectl)?;
+    let limit = world.cluster.root().join("disks/limit");
+    let count = |node: &Value| node["spec"]["drivers"][0]["allocatable"]["count"].clone();
+    std::fs::write(&limit, "5")?;
+    until(&kubectl, &format!("{STORAGE}/csinodes/node-1"), |node| count(node) == 5)?;
+
+    claim(&kubectl, "surplus", "surplus", "Filesystem")?;
+    let mut spec = idle(world)?;
+    spec["nodeName"] = "node-1".into();
+    spec["volumes"] = json!([{ "name": "data", "persistentVolumeClaim": { "claimName": "surplus" } }]);
+    spec["containers"][0]["volumeMounts"] = json!([{ "name": "data", "mountPath": "/data" }]);
+    create(&kubectl, "surplus", spec)?;
+    let path = format!("{STORAGE}/volumeattachments");
+    let asked = until(&kubectl, &path, |list| list["items"][0].is_object())?;
+    let name = asked["items"][0]["metadata"]["name"].as_str().unwrap_or_default();
+    std::fs::write(&limit, "4")?;
+    let exhausted = json!({ "status": { "attached": false, "attachError": { "errorCode": 8 } } });
+    kubectl.api.call("PATCH", &format!("{path}/{name}/status"), Some(&exhausted))?;
+    shows(&kubectl, "surplus", "/status/reason", &json!("VolumeAttachmentLimitExceeded"))?;
+    assert_eq!(count(&kubectl.api.call("GET", &format!("{STORAGE}/csinodes/node-1"), None)?), 4);
+    phase(&kubectl, "surplus", "Failed")?;
+    attach(&kubectl, "node-1", 0)?;
+
+    std::fs::remove_file(limit)?;
+    kubectl.run("delete pods,persistentvolumeclaims --all")?;
+    kubectl.run(&format!("delete persistentvolume/surplus csidriver/{DRIVER}")).map(drop)
+}
+
 fn until(kubectl: &Kubectl, path: &str, holds: impl Fn(&Value) -> bool) -> Result<Value> {
     eventually(path, || {
         let object = kubectl.api.call("GET", path, None)?;
@@ -120,7 +151,7 @@ fn install(world: &World, kubectl: &Kubectl) -> Result<()> {
     let image = world.registry()?.push(&csi_driver()?, "csi-driver", "1")?;
     let driver = json!({ "metadata": { "name": DRIVER }, "spec": {
         "podInfoOnMount": true, "fsGroupPolicy": "File", "volumeLifecycleModes": ["Persistent", "Ephemeral"],
-        "tokenRequests": [{ "audience": "disks" }] } });
+        "nodeAllocatableUpdatePeriodSeconds": 10, "tokenRequests": [{ "audience": "disks" }] } });
     kubectl.api.call("POST", &format!("{STORAGE}/csidrivers"), Some(&driver))?;
     kubectl.run("create secret generic key --from-literal=word=sesame")?;
     for node in ["node-1", "node-2"] {
@@ -148,10 +179,10 @@ fn claim(kubectl: &Kubectl, name: &str, disk: &str, mode: &str) -> Result<()> {
         "csi": { "driver": DRIVER, "volumeHandle": format!("disk-{disk}"),
             "nodeStageSecretRef": { "namespace": "csi", "name": "key" } } } });
     kubectl.api.call("POST", "/api/v1/persistentvolumes", Some(&volume))?;
-    let claim = json!({ "metadata": { "name": name }, "spec": {
+    let claim = json!({ "apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": { "name": name }, "spec": {
         "accessModes": ["ReadWriteOnce"], "volumeMode": mode, "storageClassName": "", "volumeName": name,
         "resources": { "requests": { "storage": "1Gi" } } } });
-    kubectl.api.call("POST", CLAIMS, Some(&claim)).map(drop)
+    kubectl.feed("create --filename=-", &claim.to_string()).map(drop)
 }
 
 /// Waits until so many attachments are asked for, all to this node, and says that they are made.

@@ -3,6 +3,7 @@
 mod basics;
 mod confinement;
 mod connections;
+mod device_classes;
 mod devices;
 mod drivers;
 mod endings;
@@ -38,6 +39,7 @@ pub fn scenarios() -> Vec<Scenario<World>> {
     all.extend(habits::SCENARIOS);
     all.extend(drivers::SCENARIOS);
     all.extend(devices::SCENARIOS);
+    all.extend(device_classes::SCENARIOS);
     all.extend(from_files::SCENARIOS);
     all.extend(extended::SCENARIOS);
     all.extend(pressure::SCENARIOS);

@@ -29,6 +29,7 @@ impl Use {
                 let mut entries =
                     spec.items("resourceClaims").iter().chain(pod.sub("status").items("resourceClaimStatuses"));
                 entries.any(|entry| entry.text("resourceClaimName") == name)
+                    || pod.at(&["status", "extendedResourceClaimStatus", "resourceClaimName"]) == name
             }
             Use::ServiceAccount => spec.text("serviceAccountName") == name,
         }

@@ -195,7 +195,8 @@ const SCHEDULER: &[Permission] = &[
     allow(&["authorization.k8s.io"], &["subjectaccessreviews"], &["create"]),
     allow(&["coordination.k8s.io"], &["leasecandidates"], READ),
     allow(&["coordination.k8s.io"], &["leasecandidates"], WRITE),
-    allow(&["resource.k8s.io"], &["deviceclasses", "resourceslices"], READ),
+    allow(&["resource.k8s.io"], &["deviceclasses", "devicetaintrules", "resourceslices"], READ),
+    allow(&["resource.k8s.io"], &["resourceclaims"], &["create", "delete"]),
     allow(
         &["resource.k8s.io"],
         &["resourceclaims", "resourceclaims/status"],
