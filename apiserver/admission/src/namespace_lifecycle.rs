@@ -22,7 +22,8 @@ impl Plugin for NamespaceLifecycle {
         if is_namespace(kind) {
             return operation == Operation::Delete && subresource.is_empty();
         }
-        kind.namespaced() && matches!(operation, Operation::Create | Operation::Update)
+        // An object that has outlived its namespace must still be able to lose its finalizers.
+        kind.namespaced() && operation == Operation::Create
     }
 
     async fn admit(&self, attributes: &mut Attributes<'_>) -> Result<(), StatusError> {
@@ -37,7 +38,7 @@ impl Plugin for NamespaceLifecycle {
         // every create passes here: the phase is at hand, the object would have to be parsed
         let kind = attributes.cluster.registry().served_resource("", "namespaces");
         let phase = kind.and_then(|kind| entry.field(&kind, "status.phase"));
-        if attributes.operation == Operation::Create && phase == Some("Terminating") {
+        if phase == Some("Terminating") {
             let why = format!("unable to create new content in namespace {name} because it is being terminated");
             let message = format!("namespace {name} is being terminated");
             return Err(forbidden(attributes, why).with_cause("NamespaceTerminating", message, "metadata.namespace"));

@@ -251,7 +251,7 @@ async fn a_value_without_its_key_is_deleted_only_on_purpose() {
         (&lost, json!({}), 404),
     ] {
         let (actual, status) = admin.json(Method::DELETE, path, with(options)).await;
-        assert_eq!(actual, code, "{status}");
+        assert_eq!((actual, status["details"]["causes"].is_array()), (code, code == 422), "{status}");
     }
     assert_eq!(admin.json(Method::GET, "/api/v1/secrets", Value::Null).await.1["items"][0]["metadata"]["name"], "kept");
 }

@@ -49,6 +49,7 @@ async fn a_pod_gets_its_account_its_node_and_its_end() {
     assert_eq!(refused["message"], "pods \"isolated\" is forbidden: pod rejected: RuntimeClass \"gvisor\" not found");
 
     let bind = format!("{PODS}/web/binding");
+    assert_eq!(client.json(Method::POST, &bind, binding("web", "no node")).await.0, 422);
     client.create(&bind, binding("web", "n1")).await;
     let (code, conflict) = client.json(Method::POST, &bind, binding("web", "n2")).await;
     assert_eq!(code, 409);

@@ -81,3 +81,15 @@ async fn a_disabled_field_is_not_stored_and_not_stripped() {
     let (code, labelled) = client.json(Method::PATCH, &format!("{NODES}/later"), label).await;
     assert_eq!((code, &labelled["spec"]), (200, &spec), "{labelled}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_object_without_a_namespace_is_updated_and_not_created() {
+    const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/gone/leases";
+    let (cluster, mut client) = Cluster::with_admin().await;
+    let lease = |name| json!({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": {"name": name, "namespace": "gone"}});
+    cluster.plant("/registry/leases/gone/left", &lease("left"));
+    let (code, updated) =
+        client.json(Method::PATCH, &format!("{LEASES}/left"), json!({"spec": {"holderIdentity": "a"}})).await;
+    assert_eq!(code, 200, "{updated}");
+    assert_eq!(client.json(Method::PUT, &format!("{LEASES}/new"), lease("new")).await.0, 404);
+}

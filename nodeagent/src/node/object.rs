@@ -17,6 +17,13 @@ use super::info;
 use crate::cloud::Cloud;
 use crate::volumes::kernel;
 
+/// Schedulers and autoscalers that are built on upstream's framework keep a pod that needs one of these from a node that lacks it.
+const DECLARED_FEATURES: [&str; 3] = [
+    "InPlacePodLevelResourcesVerticalScaling",
+    "InPlacePodVerticalScalingInitContainers",
+    "RestartAllContainersOnContainerExits",
+];
+
 /// What the node says of itself, apart from its conditions and images.
 #[derive(Clone, Debug)]
 pub struct Description {
@@ -62,6 +69,7 @@ impl Description {
                 kubelet_endpoint: Some(DaemonEndpoint { port: i32::from(self.port) }),
             }),
             node_info: Some(self.info.clone()),
+            declared_features: Some(DECLARED_FEATURES.map(str::to_owned).into()),
             features: Some(NodeFeatures { supplemental_groups_policy: Some(true) }),
             runtime_handlers: Some(handlers(BTreeSet::new())),
             ..NodeStatus::default()

@@ -1,6 +1,6 @@
 //! How a client wants to have something deleted.
 
-use keelson_objects::status::StatusError;
+use keelson_objects::{field::FieldError, status::StatusError};
 use serde_json::Value;
 
 use super::{
@@ -26,15 +26,14 @@ pub(super) fn delete_options(request: &Request) -> Result<DeleteOptions, StatusE
         dry_run: query.dry_run || body["dryRun"].as_array().is_some_and(|values| !values.is_empty()),
     };
     if let Some(policy) = &options.propagation_policy {
+        let path = "propagationPolicy".into();
         if options.orphan_dependents.is_some() {
-            return Err(invalid(format!(
-                "propagationPolicy: Invalid value: {policy:?}: orphanDependents and deletionPropagation cannot be both set"
-            )));
+            let why = "orphanDependents and deletionPropagation cannot be both set";
+            return Err(invalid(FieldError::invalid(&path, policy.as_str(), why)));
         }
         if !matches!(policy.as_str(), "Background" | "Foreground" | "Orphan") {
-            return Err(invalid(format!(
-                "propagationPolicy: Unsupported value: {policy:?}: supported values: \"Foreground\", \"Background\", \"Orphan\", \"nil\""
-            )));
+            let supported = ["Foreground", "Background", "Orphan", "nil"];
+            return Err(invalid(FieldError::not_supported(&path, policy.as_str(), &supported)));
         }
     }
     Ok(options)
@@ -48,10 +47,8 @@ pub(super) fn ignores_read_errors(request: &Request) -> bool {
     may_ask && decode_body(request).is_ok_and(|body| body[IGNORE_READ_ERRORS] == true)
 }
 
-pub(super) fn invalid(message: String) -> StatusError {
-    let mut status = StatusError::invalid("meta.k8s.io", "DeleteOptions", "", &[]).into_status();
-    status.message = format!("DeleteOptions.meta.k8s.io \"\" is invalid: {message}");
-    status.into()
+pub(super) fn invalid(error: FieldError) -> StatusError {
+    StatusError::invalid("meta.k8s.io", "DeleteOptions", "", &[error])
 }
 
 fn decode_body(request: &Request) -> Result<Value, StatusError> {

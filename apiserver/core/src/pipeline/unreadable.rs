@@ -1,5 +1,6 @@
 //! Deletes an object that cannot be decrypted or decoded (KEP-3926). Nobody knows its finalizers, and admission cannot see it.
 
+use keelson_objects::field::FieldError;
 use keelson_objects::status::{Status, StatusError};
 use keelson_wire::etcdserverpb::RangeRequest;
 
@@ -17,7 +18,7 @@ impl Pipeline {
         options: &DeleteOptions,
     ) -> Result<Reply, StatusError> {
         let Request { kind, namespace, name, user, .. } = request;
-        let reject = |why: &str| Err(invalid(format!("{IGNORE_READ_ERRORS}: Invalid value: true: {why}")));
+        let reject = |why: &str| Err(invalid(FieldError::invalid(&IGNORE_READ_ERRORS.into(), true, why)));
         let DeleteOptions {
             grace_period_seconds: None,
             uid: None,

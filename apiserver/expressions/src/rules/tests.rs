@@ -139,3 +139,12 @@ fn items_that_cannot_be_compared_have_no_past() {
     let told = checked(&schema(list, json!([])));
     assert!(told.ends_with("oldSelf cannot be used on the uncorrelatable portion of the schema within schema.properties[spec].properties[list]"), "{told}");
 }
+
+#[test]
+fn a_map_list_does_not_equal_a_repetition_of_one_item() {
+    let ports = json!({"type": "array", "maxItems": 2, "x-kubernetes-list-type": "map", "x-kubernetes-list-map-keys": ["port"],
+        "items": {"type": "object", "properties": {"port": {"type": "integer"}}}});
+    let rules = json!([{"rule": "self.ports == [self.ports[1], self.ports[0]] && self.ports != [self.ports[0], self.ports[0]]"}]);
+    let schema = schema(json!({"ports": ports}), rules);
+    assert_eq!(evaluated(&schema, json!({"ports": [{"port": 1}, {"port": 2}]}), None).0, "");
+}

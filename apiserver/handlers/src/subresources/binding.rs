@@ -9,7 +9,7 @@ use crate::conditions;
 use crate::fields::{Fields, FieldsMut};
 use crate::registry::Exchange;
 use crate::request::{Reply, Request};
-use crate::validation::{Errors, Path};
+use crate::validation::{Errors, Path, meta, names};
 
 pub struct Bind;
 
@@ -21,7 +21,7 @@ impl Exchange for Bind {
             return Err(StatusError::bad_request("name in URL does not match name in Binding object"));
         }
         let warnings = cluster.admit(request, &mut body).await?;
-        let errors = validate(body.sub("target"));
+        let errors = validate(&body);
         if !errors.is_empty() {
             return Err(StatusError::invalid("", "Binding", &request.name, &errors.into_vec()));
         }
@@ -35,16 +35,17 @@ impl Exchange for Bind {
     }
 }
 
-fn validate(target: &Value) -> Errors {
+fn validate(binding: &Value) -> Errors {
     let mut errors = Errors::new();
-    let path = Path::root("target");
+    // These are copied to the pod.
+    meta::labels(binding.at(&["metadata", "labels"]), &Path::root("metadata.labels"), &mut errors);
+    meta::annotations(binding.at(&["metadata", "annotations"]), &Path::root("metadata.annotations"), &mut errors);
+    let (target, path) = (binding.sub("target"), Path::root("target"));
     let kind = target.text("kind");
     if !kind.is_empty() && kind != "Node" {
         errors.not_supported(&path.child("kind"), kind, &["<empty>", "Node"]);
     }
-    if target.text("name").is_empty() {
-        errors.required(&path.child("name"), "");
-    }
+    names::required(target, "name", names::dns1123_subdomain, &path, &mut errors);
     errors
 }
 
@@ -127,7 +128,9 @@ mod tests {
 
     #[test]
     fn a_binding_names_a_node() {
-        let texts = |target: Value| validate(&target).into_vec().iter().map(ToString::to_string).collect::<Vec<_>>();
+        let texts = |target: Value| {
+            validate(&json!({"target": target})).into_vec().iter().map(ToString::to_string).collect::<Vec<_>>()
+        };
         assert!(texts(json!({"kind": "Node", "name": "n"})).is_empty());
         assert_eq!(
             texts(json!({"kind": "Pod"})),

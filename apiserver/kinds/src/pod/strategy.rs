@@ -55,12 +55,6 @@ impl Strategy for PodStrategy {
                 keep(status, old.sub("status"), field);
             }
         }
-        // An older client would erase these, and the pod's claims would never be released.
-        for field in ["resourceClaimStatuses", "extendedResourceClaimStatus", "nodeAllocatableResourceClaimStatuses"] {
-            if old.sub("status").present(field) {
-                status.put_if_absent(field, old.at(&["status", field]).clone());
-            }
-        }
         // the single address and the first of the list are one fact in two fields
         for (single, list) in [("podIP", "podIPs"), ("hostIP", "hostIPs")] {
             let address = status.text(single).to_owned();

@@ -24,8 +24,8 @@ use run::Run;
 /// How long a migration waits for its resource to be served.
 const DISCOVERY_TIMEOUT: SignedDuration = SignedDuration::from_secs(60);
 const DISCOVERY_INTERVAL: Duration = Duration::from_secs(5);
-/// The time that other API servers get to see a new storage version before the objects are listed.
-const PROPAGATION_DELAY: Duration = Duration::from_secs(2);
+/// The time that API servers get to see a new storage version, or a new key in the file that they read every second.
+const PROPAGATION_DELAY: Duration = Duration::from_secs(3);
 const MAX_MESSAGE_BYTES: usize = 4096;
 
 pub const ENTRY: Entry = Entry { name: "storage-version-migrator-controller", prepare: |_| entry::ready(start) };
@@ -127,10 +127,8 @@ impl Migrator {
             }
             return Ok(None);
         };
-        if definition.is_some() {
-            self.mark(definition, Stage::Running).await?;
-            tokio::time::sleep(PROPAGATION_DELAY).await;
-        }
+        self.mark(definition, Stage::Running).await?;
+        tokio::time::sleep(PROPAGATION_DELAY).await;
         let listed = Run::list(&self.client, resource.to_client()).await;
         let message = listed
             .as_ref()

@@ -65,13 +65,14 @@ fn uses(pod: &Pod, claim: &PersistentVolumeClaim, key: &str) -> bool {
         && !(is_its_own && is_shut_down(pod))
 }
 
-/// Returns the patch that corrects the condition `Unused`. A pod counts from its creation to its end, also while it has no node.
+/// Returns the patch that corrects a bound claim's condition `Unused`. A pod counts from its creation to its end, also while it has no node.
 fn unused_patch(claim: &PersistentVolumeClaim, users: &[Arc<Pod>]) -> Option<Patch> {
     let (status, reason, message) = match users.iter().all(|pod| pods::is_finished(pod)) {
         true => ("True", "NoPodsUsingPVC", "No pods are currently referencing this PVC"),
         false => ("False", "PodUsingPVC", "A pod is currently referencing this PVC"),
     };
-    let mut conditions = claim.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    let mut conditions =
+        claim.status.as_ref().filter(|it| it.phase.as_deref() == Some("Bound"))?.conditions.iter().flatten();
     if claim.metadata.deletion_timestamp.is_some() || conditions.any(|it| it.type_ == "Unused" && it.status == status) {
         return None;
     }
@@ -134,6 +135,7 @@ mod tests {
 
     #[test]
     fn a_claim_is_unused_when_all_its_pods_have_ended() {
+        assert!(unused_patch(&object(json!({"metadata": {}, "status": {"phase": "Pending"}})), &[]).is_none());
         for (before, phases, expected) in [
             (None, &[][..], Some("True")),
             (Some("True"), &["Succeeded"], None),
@@ -142,7 +144,7 @@ mod tests {
             (Some("False"), &["Failed"], Some("True")),
         ] {
             let conditions = before.map(|status| json!([{"type": "Unused", "status": status}]));
-            let claim = object(json!({"metadata": {}, "status": {"conditions": conditions}}));
+            let claim = object(json!({"metadata": {}, "status": {"phase": "Bound", "conditions": conditions}}));
             let pod = |phase| Arc::new(object(json!({"metadata": {}, "status": {"phase": phase}})));
             let written = match unused_patch(&claim, &Vec::from_iter(phases.iter().map(pod))) {
                 Some(Patch::Strategic(patch)) => patch,

@@ -263,7 +263,7 @@ fn status(view: &View<'_>) -> StatefulSetStatus {
     let (replicas, ready) = (count(&|_| true), count(&is_running_and_ready));
     let updated = of_revision(update);
     // An update is complete when all pods have its revision and are ready.
-    let is_complete = !view.updates_on_delete() && [replicas, updated, ready] == [view.spec.replicas.unwrap_or(1); 3];
+    let is_complete = [replicas, updated, ready] == [view.spec.replicas.unwrap_or(1); 3];
     let number = |number| Some(number).filter(|number| *number != 0);
     StatefulSetStatus {
         replicas,

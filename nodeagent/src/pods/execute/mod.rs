@@ -149,10 +149,10 @@ impl Job {
         let named = spec::spec(&self.pod).image_pull_secrets.as_ref().is_some_and(|secrets| !secrets.is_empty());
         if named {
             self.references.synced().await;
-            self.warn_of_missing_pull_secrets();
         }
         let secrets = self.references.pull_secrets(&self.pod);
-        match ensure::ensure(&self.context.runtime, &self.events, &container, &secrets).await {
+        let ensured = ensure::ensure(&self.context.runtime, &self.events, &container, &secrets).await;
+        match ensured.inspect_err(|_| self.warn_of_missing_pull_secrets()) {
             Ok(image) => Ok(Done::Image(image.image_id)),
             Err(failure) => Err(Failure {
                 message: failure.reason.message.clone(),

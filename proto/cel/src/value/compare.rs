@@ -70,9 +70,9 @@ fn by_keys(one: &List<'_>, other: &List<'_>, names: &[Box<str>]) -> bool {
     for item in one.iter().flatten() {
         found.insert(identity(&item, names), item);
     }
-    other
-        .iter()
-        .all(|item| item.is_ok_and(|item| found.get(&identity(&item, names)).is_some_and(|same| equal(same, &item))))
+    other.iter().all(|item| {
+        item.is_ok_and(|item| found.remove(&identity(&item, names)).is_some_and(|same| equal(&same, &item)))
+    })
 }
 
 /// The values of the fields that tell an element of a list from the others.

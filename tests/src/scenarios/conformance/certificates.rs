@@ -17,6 +17,8 @@ pub const SPECS: &[Spec] = &[
     ("ClusterTrustBundle API operations", bundle_operations),
     ("PodCertificateRequest API operations", request_operations),
     ("mount ClusterTrustBundles by name, and by signer and selector", bundles_are_mounted),
+    ("mount a big number (>100) of CTBs", many_bundles_are_mounted),
+    ("MaxExpirationSeconds exceeds maximum, or is less than minimum", lifetimes_are_bounded),
     ("a pod gets a certificate for each type of key", certificates_are_mounted),
     ("a pod whose certificate is denied does not start", denial_keeps_the_pod_waiting),
 ];
@@ -137,6 +139,50 @@ fn bundles_are_mounted(stage: &Stage) -> Result<()> {
     eventually("the file follows the bundles", || {
         if read(stage, "live")? == live { Ok(()) } else { Err("it is the old one".into()) }
     })
+}
+
+fn many_bundles_are_mounted(stage: &Stage) -> Result<()> {
+    const BUNDLES: usize = 150;
+    let signer = format!("example.com/{}", stage.name);
+    let mut sources = vec![
+        json!({ "clusterTrustBundle": { "path": "all", "signerName": signer, "labelSelector": {} } }),
+        json!({ "clusterTrustBundle": { "path": "none", "signerName": signer, "optional": true } }),
+    ];
+    for number in 0..BUNDLES {
+        let name = format!("example.com:{}:{number}", stage.name);
+        stage.put(
+            "ClusterTrustBundle",
+            &name,
+            json!({ "spec": { "signerName": signer, "trustBundle": authority()?.pem() } }),
+        )?;
+        sources.push(json!({ "clusterTrustBundle": { "path": format!("each/{number}"), "name": name } }));
+    }
+    mount(stage, sources.into())?;
+    stage.all("Pod").until("user", |pod| is_true(pod, "Ready"))?;
+    for (files, count) in [("each/*", BUNDLES), ("all", BUNDLES), ("none", 0)] {
+        assert_eq!(read(stage, files)?.matches("BEGIN CERTIFICATE").count(), count, "{files}");
+    }
+    Ok(())
+}
+
+fn lifetimes_are_bounded(stage: &Stage) -> Result<()> {
+    let mount_for = |seconds: i64| {
+        mount(
+            stage,
+            json!([merged(
+                certificate_source("ED25519"),
+                json!({ "podCertificate": { "maxExpirationSeconds": seconds } })
+            )]),
+        )
+    };
+    for (seconds, bound) in [(3599, "must be >= 3600"), (7_862_401, "must be <= 7862400")] {
+        let response = mount_for(seconds);
+        assert!(response.as_ref().is_err_and(|error| error.to_string().contains(bound)), "{response:?}");
+    }
+    mount_for(3600)?;
+    let request = stage.all("PodCertificateRequest").watch("?labelSelector=")?.event()?.1;
+    assert_eq!(request["spec"]["maxExpirationSeconds"], 3600);
+    Ok(())
 }
 
 fn certificate_source(key_type: &str) -> Value {

@@ -33,6 +33,11 @@ fn chart(world: &World) -> Result<()> {
 
     assert_eq!(shell(&kubectl, "prepared", "httpd -p 80 -h /work > /dev/null 2>&1; echo $WORD")?, "ahoy");
     assert!(shell(&kubectl, "bounded", "df -k /fast")?.contains(" 32768 "), "it is as large as the pod's memory");
+    assert_eq!(
+        kubectl.run("get events --field-selector=reason=FailedToRetrieveImagePullSecret --output=name")?.trim(),
+        ""
+    );
+    kubectl.run(&format!("set image pod/bounded *={}-absent", world.image("busybox:1")?))?;
     event(&kubectl, "bounded", "FailedToRetrieveImagePullSecret", "(never-made)")?;
     kubectl.run("delete pods --all --wait=false").map(drop)
 }

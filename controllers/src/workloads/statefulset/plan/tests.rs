@@ -106,6 +106,7 @@ fn pods_are_updated_when_deleted() {
     spec.update_strategy = Some(StatefulSetUpdateStrategy { type_: Some("OnDelete".into()), rolling_update: None });
     assert_eq!(planned(&spec, "0a+ 1a+").0, "");
     assert_eq!(planned(&spec, "0a+").0, "+1b");
+    assert_eq!(planned(&spec, "0b+ 1b+").1.current_revision.as_deref(), Some("b"));
 }
 
 #[test]
