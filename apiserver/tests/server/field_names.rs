@@ -12,7 +12,7 @@ use regex::Regex;
 /// Keys of maps, and the members of JSON that is no built-in type.
 const NOT_FIELDS: &[&str] = &["storage", "username", "password", "plugins"];
 /// Files of one kind that read other kinds too.
-const SHARED: &[&str] = &["pod/legacy_volumes.rs", "pod/template.rs", "component_status.rs"];
+const SHARED: &[&str] = &["pod/legacy_volumes.rs", "pod/template.rs", "component_status.rs", "service/addresses.rs"];
 
 /// The shapes that fields of each name have.
 #[derive(Default)]

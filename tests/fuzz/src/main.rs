@@ -4,11 +4,11 @@
 
 use std::sync::LazyLock;
 
-use keelson_fuzz::{TARGETS, Target};
+use keelson_fuzz::{Target, targets};
 
 static TARGET: LazyLock<&Target> = LazyLock::new(|| {
     let name = std::env::var("KEELSON_FUZZ_TARGET").unwrap_or_default();
-    TARGETS.iter().find(|target| target.name == name).expect("KEELSON_FUZZ_TARGET names a target: use tests/fuzz/run")
+    targets().find(|target| target.name == name).expect("KEELSON_FUZZ_TARGET names a target: use tests/fuzz/run")
 });
 
 /// libFuzzer aborts at every panic, also at the one of libyaml-safer that `parse_yaml` turns into an error.

@@ -118,7 +118,7 @@ fn discovery(kubectl: &Kubectl) -> Result<()> {
         ("version", &["Server Version: v1.37."]),
         ("cluster-info", &["Kubernetes control plane"]),
         ("get --raw /readyz?verbose", &["[+]etcd ok", "readyz check passed"]),
-        ("get --raw /version", &["\"minor\": \"36\""]),
+        ("get --raw /version", &["\"minor\": \"37\""]),
         (
             "explain deployment.spec.strategy",
             &["FIELD: strategy <DeploymentStrategy>", "enum: Recreate, RollingUpdate"],
