@@ -1,8 +1,9 @@
-//! The ConfigMap `coredns-custom` of k3s and AKS: the directives `hosts`, `rewrite name` and `forward` of CoreDNS's Corefile.
+//! The ConfigMap `coredns-custom` of k3s and AKS: the directives `hosts`, `rewrite name` and `forward` of CoreDNS's Corefile. Internal to Keelson.
 //!
 //! Each node's DNS server applies the [`Rules`], and one controller reports the [`Problem`]s. Reading never fails: a line that cannot
 //! be used is left out, and the others hold. The result depends on no earlier version, so a node that joins later responds like the rest.
 
+#![doc(hidden)]
 #![forbid(unsafe_code)]
 
 mod forward;
@@ -16,16 +17,10 @@ mod syntax;
 #[cfg(test)]
 mod tests;
 
-#[doc(hidden)]
 pub use forward::Upstreams;
-#[doc(hidden)]
 pub use problems::Problem;
-#[doc(hidden)]
 pub use reader::read;
-#[doc(hidden)]
 pub use rules::{Route, Rules, Source};
 
-#[doc(hidden)]
 pub const NAMESPACE: &str = "kube-system";
-#[doc(hidden)]
 pub const NAME: &str = "coredns-custom";
