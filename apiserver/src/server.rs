@@ -183,6 +183,7 @@ pub(crate) async fn serve(
         Box::pin(supervised!("credentials", credentials::keep(&cluster, &options))),
         Box::pin(supervised!("service-repair", repair::keep(&cluster))),
         Box::pin(supervised!("api-services", aggregation::keep(&cluster))),
+        Box::pin(supervised!("image-copies", apiserver_handlers::images::keep(&cluster))),
         Box::pin(supervised!("cluster-roles", roles::keep(&cluster, || roles_check.set_ok()))),
         Box::pin(supervised!("quota-usage", quota::recount::keep(&cluster))),
         Box::pin(supervised!("history", crate::history::record(history.as_ref(), &cluster))),

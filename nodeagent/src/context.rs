@@ -48,6 +48,8 @@ pub struct Context {
     pub(crate) pause_containers: bool,
     /// The cluster's Nodes, once the agent watches them.
     pub(crate) nodes: Option<Informer<Node>>,
+    /// The pushed images, once the agent watches them.
+    pub(crate) pushed: Option<Arc<crate::pushed::Holder>>,
     pub(crate) cloud: Arc<crate::cloud::Cloud>,
     /// The value of `--pod-mtu`.
     pub(crate) max_pod_mtu: Option<u32>,
@@ -94,6 +96,7 @@ impl Context {
             lacks_inodes: Arc::default(),
             pause_containers: false,
             nodes: None,
+            pushed: None,
             cloud: Arc::default(),
             max_pod_mtu: None,
             pod_mtu: Arc::default(),

@@ -1,6 +1,7 @@
 //! The node agent: registers its node, runs the pods that are bound to it on containerd, and reports on both.
 
 mod backups;
+mod blobs;
 mod cloud;
 pub mod context;
 mod copiers;
@@ -42,6 +43,7 @@ pub mod policy_gate;
 mod private_directory;
 pub mod probes;
 mod process;
+mod pushed;
 mod redaction;
 pub mod registries;
 mod released;

@@ -2,11 +2,14 @@
 //!
 //! - [`subresources`]: binding, eviction and tokens; [`reviews`] and [`measurements`]: kinds that are not stored.
 //! - [`streams`]: logs, exec, attach and port-forward.
+//! - `images`: pushes of images, and their copies on nodes.
 //! - [`aggregation`]: groups that other API servers serve; [`proxy`]: how requests are handed on.
 
 #![forbid(unsafe_code)]
 
 pub mod aggregation;
+#[doc(hidden)]
+pub mod images;
 pub mod measurements;
 pub mod presence;
 pub mod proxy;

@@ -3,6 +3,7 @@
 //! A handler is reached only through its row, and the [gate](super::gate) takes the row's budget before the handler runs. Every
 //! route also has the request timeout, or counts among its tenant's streams, and what it sends counts as [`sending`](super::sending) says.
 
+use apiserver_handlers::images::Operation;
 use http::Method;
 
 pub(super) const OPENID_CONFIGURATION: &str = "/.well-known/openid-configuration";
@@ -59,6 +60,7 @@ pub(super) enum Keelson {
     Spans,
     Servers,
     History(History),
+    Images(Operation),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -119,6 +121,9 @@ static ROUTES: &[Route] = {
     const fn history(handler: History) -> Handler {
         Handler::Keelson(Keelson::History(handler))
     }
+    const fn images(operation: Operation) -> Handler {
+        Handler::Keelson(Keelson::Images(operation))
+    }
     &[
         route(Any, BeginsWith("/keelson/v1/at/"), Handler::Past, SEARCH),
         route(Any, Of(Owner::Extension), Handler::Extension, BY_SIZE),
@@ -138,6 +143,12 @@ static ROUTES: &[Route] = {
         // Servers ask each other for these two, for spans and for what they have observed, so a turn could wait for itself.
         route(Get, Is("/keelson/v1/history/files"), history(History::Files), LIGHT),
         route(Get, BeginsWith(HISTORY_FILE), history(History::File), LARGE),
+        route(Get, Is("/keelson/v1/images"), images(Operation::List), LARGE),
+        route(Get, Is("/keelson/v1/images/chunk"), images(Operation::Read), LARGE),
+        route(Post, Is("/keelson/v1/images/begin"), images(Operation::Begin), BY_SIZE),
+        route(Post, Is("/keelson/v1/images/chunk"), images(Operation::Write), BY_SIZE),
+        route(Post, Is("/keelson/v1/images/commit"), images(Operation::Commit), LARGE),
+        route(Post, Is("/keelson/v1/images/remove"), images(Operation::Remove), LARGE),
         route(Any, BeginsWith(crate::caller::PREFIX), Handler::NotFound, LIGHT),
         route(GetOrHead, Is(""), Handler::Page(Page::Paths), LIGHT),
         route(GetOrHead, Is("/version"), Handler::Page(Page::Version), LIGHT),

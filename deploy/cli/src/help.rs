@@ -15,7 +15,6 @@ const GROUPS: [(&str, &[(&str, &str)]); 7] = [
             ("config", "Show the settings in force"),
             ("restart", "Restart one component"),
             ("upgrade", "Switch to the installed binaries, or back"),
-            ("images", "Load images from files, or remove them"),
         ],
     ),
     (
@@ -69,7 +68,11 @@ const GROUPS: [(&str, &[(&str, &str)]); 7] = [
     ),
     (
         "Other commands",
-        &[("version", "Print the version and the commit"), ("completions", "Print a completion script for a shell")],
+        &[
+            ("images", "Push images to the cluster, list them, or remove them"),
+            ("version", "Print the version and the commit"),
+            ("completions", "Print a completion script for a shell"),
+        ],
     ),
 ];
 
@@ -111,6 +114,12 @@ fn overview(command: &Command) -> String {
 fn with_examples(command: Command, binary: &str, parents: &str) -> Command {
     let path = format!("{parents}{} ", command.get_name());
     let examples = EXAMPLES.lines().filter(|line| *line == path.trim_end() || line.starts_with(&path));
+    // The kubectl plugin has only some of the subcommands of `images`.
+    let is_absent = |word: &str| {
+        command.is_subcommand_required_set() && !word.starts_with('-') && command.find_subcommand(word).is_none()
+    };
+    let examples = examples
+        .filter(|line| !line.strip_prefix(&path).and_then(|rest| rest.split(' ').next()).is_some_and(is_absent));
     let examples: String = examples.map(|line| format!("\n  {binary} {line}")).collect();
     let command = command.mut_subcommands(|subcommand| with_examples(subcommand, binary, &path));
     if examples.is_empty() { command } else { command.after_help(format!("Examples:{examples}")) }

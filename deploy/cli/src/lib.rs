@@ -12,6 +12,7 @@ mod error;
 pub mod explain;
 pub mod help;
 pub mod history;
+pub mod images;
 mod loopback;
 pub mod manifests;
 pub mod output;

@@ -6,7 +6,7 @@ use clap::Parser;
 use keelson_cli::command::{self, Nested, With};
 use keelson_cli::explain::{network, plan, why};
 use keelson_cli::remote::Options as Remote;
-use keelson_cli::{help, history, output, trace, ui, volumes};
+use keelson_cli::{help, history, images, output, trace, ui, volumes};
 use keelson_formats::version;
 
 #[derive(Parser)]
@@ -21,6 +21,8 @@ enum Command {
     Undelete(With<Remote, history::UndeleteOptions>),
     Revert(With<Remote, history::RevertOptions>),
     Volumes(With<Remote, volumes::Options>),
+    /// Push images to the cluster, list them, or remove them
+    Images(With<Remote, Nested<images::Action>>),
     Ui(With<Remote, ui::Options>),
     /// Print the version and the commit
     Version,
@@ -39,6 +41,7 @@ fn main() -> std::process::ExitCode {
             Command::Undelete(it) => history::undelete(&it.cluster, &it.options).await,
             Command::Revert(it) => history::revert(&it.cluster, &it.options).await,
             Command::Volumes(it) => volumes::volumes(&it.cluster).await,
+            Command::Images(it) => images::images(&it.cluster, &it.options.action).await,
             Command::Version => output::show(&format!("kubectl-keelson {}\n", version::text())),
             Command::Ui(it) => ui::ui(&it.cluster, &it.options).await,
         }

@@ -2,70 +2,120 @@
 
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::Subcommand;
 use k8s_openapi::api::core::v1::Node;
-use keelson_cli::{Error, Result, say};
+use keelson_cli::images::{self as pushed, Api};
+use keelson_cli::remote::{Options, Remote};
+use keelson_cli::{Error, Result, in_time, output, say};
 use keelson_objects::storage::damage;
 use keelson_supervisor::cluster::{Cluster, Layout};
 use keelson_supervisor::runtime::images::{load_durably, note_loaded, remove, whole_name};
 use keelson_supervisor::runtime::{self, loaded_images};
 use keelson_supervisor::{machine, plan, processes};
 
+/// A loaded image can be removed without an API server, so the command does not wait long for one.
+const API_TIMEOUT: Duration = Duration::from_secs(10);
+
 #[derive(Subcommand)]
 pub enum Action {
+    #[command(flatten)]
+    Pushed(pushed::Action),
     /// Import images on every node of this machine. Archives in /var/lib/keelson/images are loaded when a node starts
     Load {
         /// An archive of `docker save`, or an OCI layout: a directory or a tar, also compressed by gzip or zstd
         #[arg(value_name = "FILE", required = true)]
         archives: Vec<PathBuf>,
     },
-    /// Remove an image from every node of this machine. Its files go when no container has them any more
-    Remove { name: String },
     /// Give every node of this machine an empty containerd. Containers restart, loaded images are kept, and the others are pulled again
     Reset,
 }
 
-pub async fn act(layout: &Layout, action: &Action) -> Result<()> {
+/// `given` has the flags as they were typed, and `remote` the same with this machine's kubeconfig where that is meant.
+pub async fn act(layout: Option<Layout>, given: &Options, remote: &Options, action: &Action) -> Result<()> {
+    let is_remote = [&given.namespace, &given.context, &given.as_user].iter().any(|flag| flag.is_some())
+        || given.kubeconfig.is_some();
+    match (action, &layout.filter(|_| !is_remote)) {
+        (Action::Pushed(pushed::Action::Remove { name }), Some(layout))
+            if machine::need_root().is_ok() && layout.cluster_file().exists() =>
+        {
+            if remove_pushed(remote, name).await {
+                Ok(())
+            } else {
+                remove_loaded(layout, name)
+            }
+        }
+        (Action::Pushed(action), _) => pushed::images(remote, action).await,
+        (Action::Load { archives }, Some(layout)) => load(layout, archives),
+        (Action::Reset, Some(layout)) => reset(layout).await,
+        (_, None) => Err(Error::new("this command acts on the nodes of this machine, for all namespaces")
+            .hint("leave out --namespace, --kubeconfig, --context and --as, or use `keelson images push`")),
+    }
+}
+
+fn own_cluster(layout: &Layout) -> Result<Cluster> {
     machine::need_root()?;
     let cluster = Cluster::demand(layout)?;
     cluster.refuse_witness("it runs no pods; type the command on a node")?;
+    Ok(cluster)
+}
+
+fn require_running(layout: &Layout, node: &str) -> Result<()> {
+    if UnixStream::connect(layout.containerd_socket(node)).is_ok() {
+        return Ok(());
+    }
+    runtime::obstacle(layout, node).map_or(Ok(()), Err)?;
+    Err(Error::new(format!("{node} does not run"))
+        .hint(format!("type `keelson up`, which also loads the archives in {}", layout.images().display())))
+}
+
+fn load(layout: &Layout, archives: &[PathBuf]) -> Result<()> {
+    for node in own_cluster(layout)?.node_names() {
+        require_running(layout, &node)?;
+        for archive in archives {
+            say!("{node}: {}", load_durably(layout, &node, archive)?.join(", "));
+        }
+        loaded_images::drop_loss_note(layout, &node)?;
+    }
+    Ok(())
+}
+
+/// Returns whether the name was that of a pushed image. A worker has no kubeconfig with which to ask.
+async fn remove_pushed(options: &Options, name: &str) -> bool {
+    let Ok(remote) = Remote::connect(options).await else { return false };
+    let api = Api { remote: &remote, namespace: "" };
+    let removed = in_time("ask for a pushed image of that name", API_TIMEOUT, pushed::remove(&api, name)).await;
+    removed.inspect_err(|error| output::warn(format_args!("Warning: {error}"))).unwrap_or(false)
+}
+
+fn remove_loaded(layout: &Layout, name: &str) -> Result<()> {
+    let whole = whole_name(name);
+    for node in own_cluster(layout)?.node_names() {
+        require_running(layout, &node)?;
+        let was_there = remove(&layout.containerd_socket(&node), &whole)
+            .map_err(|error| Error::tried(format!("remove {name}"), error))?;
+        loaded_images::drop_salvage(layout, &node, &whole)?;
+        note_loaded(layout, &node)?;
+        say!("{node}: {}", if was_there { "removed" } else { "has no such image" });
+    }
+    Ok(())
+}
+
+async fn reset(layout: &Layout) -> Result<()> {
+    let cluster = own_cluster(layout)?;
     for node in cluster.node_names() {
-        let socket = layout.containerd_socket(&node);
-        if !matches!(action, Action::Reset) && UnixStream::connect(&socket).is_err() {
-            runtime::obstacle(layout, &node).map_or(Ok(()), Err)?;
-            return Err(Error::new(format!("{node} does not run"))
-                .hint(format!("type `keelson up`, which also loads the archives in {}", layout.images().display())));
+        // If containerd cannot tell either, `keelson status` reports the loss.
+        if loaded_images::read(layout, &node).is_none() && UnixStream::connect(layout.containerd_socket(&node)).is_ok()
+        {
+            let _ = note_loaded(layout, &node);
         }
-        match action {
-            Action::Load { archives } => {
-                for archive in archives {
-                    let names = load_durably(layout, &node, archive)?;
-                    say!("{node}: {}", names.join(", "));
-                }
-                loaded_images::drop_loss_note(layout, &node)?;
-            }
-            Action::Remove { name } => {
-                let whole = whole_name(name);
-                let was_there =
-                    remove(&socket, &whole).map_err(|error| Error::tried(format!("remove {name}"), error))?;
-                loaded_images::drop_salvage(layout, &node, &whole)?;
-                note_loaded(layout, &node)?;
-                say!("{node}: {}", if was_there { "removed" } else { "has no such image" });
-            }
-            Action::Reset => {
-                // If containerd cannot tell either, `keelson status` reports the loss.
-                if loaded_images::read(layout, &node).is_none() && UnixStream::connect(&socket).is_ok() {
-                    let _ = note_loaded(layout, &node);
-                }
-                runtime::request(layout, &node, "`keelson images reset` asked for it")?;
-                let processes = plan::processes(&cluster, layout, &machine::facts());
-                for process in processes.iter().filter(|process| process.is("containerd") && process.owner() == node) {
-                    processes::end_process(layout, process).await;
-                }
-                say!("{node}: containerd is reset as it starts again");
-            }
+        runtime::request(layout, &node, "`keelson images reset` asked for it")?;
+        let processes = plan::processes(&cluster, layout, &machine::facts());
+        for process in processes.iter().filter(|process| process.is("containerd") && process.owner() == node) {
+            processes::end_process(layout, process).await;
         }
+        say!("{node}: containerd is reset as it starts again");
     }
     Ok(())
 }

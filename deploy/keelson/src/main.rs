@@ -126,8 +126,8 @@ enum Action {
     Backup(With<Root, backup::Options>),
     /// Restore a cluster from a backup on this machine, and start it; or restore a namespace, a claim or files
     Restore(With<Root, backup::RestoreOptions>),
-    /// Load images from files, for nodes that reach no registry
-    Images(With<Root, Nested<images::Action>>),
+    /// Push images to the cluster, or load them on this machine, so that nodes need no registry
+    Images(With<Target, Nested<images::Action>>),
     /// Restart this machine's components with the installed binaries, one at a time. Pods keep running
     Upgrade {
         #[command(flatten)]
@@ -228,7 +228,9 @@ async fn act(action: Action) -> Result<()> {
             }
             backup::restore(&layout, &options, Box::pin(up::up(&layout, up::Options::of_binaries(None)))).await
         }
-        Action::Images(it) => images::act(&layout(it.cluster)?, &it.options.action).await,
+        Action::Images(it) => {
+            images::act(it.cluster.layout(), &it.cluster.given, &it.cluster.remote(), &it.options.action).await
+        }
         Action::Upgrade { location, back, binaries } => {
             let layout = layout(location)?;
             upgrade::turn(&layout, back).await?;

@@ -27,7 +27,7 @@ use tokio_util::task::AbortOnDropHandle;
 use self::saver::Saver;
 use super::execute::{Job, Turns};
 use super::link::Link;
-use super::memory::{Memory, Operation, PodVerdict};
+use super::memory::{ImageState, Memory, Operation, PodVerdict};
 use super::message::{Done, Failure, Message};
 use super::observation::Observation;
 use super::plan::{self, Action, Plan};
@@ -372,12 +372,15 @@ impl PodActor {
     /// Records that an action has begun, and runs it as a background task.
     fn begin(&mut self, action: Action) {
         let operation = operation_of(&action);
-        let mut job = self.job();
+        let (mut job, mut pushed_image) = (self.job(), None);
         match &action {
             Action::StartContainer { container, attempt, crash } => {
                 let unused =
                     self.seen.current(container).filter(|instance| !instance.is_running() && instance.exit().is_none());
                 job.leftover = unused.map(|instance| instance.id.clone());
+                if let Some(ImageState::Ready { image_id }) = self.memory.images.get(container) {
+                    pushed_image = crate::runtime::is_pushed_image(image_id).then(|| image_id.clone());
+                }
                 self.note_start(container, *attempt, *crash);
                 let resources = spec::find_container(&self.pod, container).map(|(container, _)| &container.resources);
                 let resources = resources.map(|resources| resources.clone().unwrap_or_default());
@@ -401,7 +404,7 @@ impl PodActor {
             if let Some(saver) = saver {
                 saver.flush().await;
             }
-            job.run(action).await
+            job.run_with(action, pushed_image).await
         });
     }
 

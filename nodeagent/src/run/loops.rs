@@ -15,6 +15,7 @@ use tokio::sync::{Notify, watch as state};
 
 use super::error::Error;
 use super::settings::{self, Budget};
+use crate::blobs::{Peers, Store};
 use crate::context::Context;
 use crate::eviction::{Enforcer, Evictor, Soft};
 use crate::images::collector::{self, Collector};
@@ -26,6 +27,7 @@ use crate::node::{forwarding, watch};
 use crate::options::Options;
 use crate::pods::dispatcher::{self, Directory};
 use crate::pods::message::Message;
+use crate::pushed::{Holder, Names};
 use crate::shutdown::Warden;
 use crate::usage::Meter;
 use crate::{cri, fencing, local_volumes, overuse, server, sized};
@@ -37,17 +39,36 @@ pub struct Loops {
     context: Context,
     nodes: Informer<Node>,
     directory: Directory,
+    pushed: Arc<Holder>,
     /// Tells the heartbeat to report the node's status at once.
     status_changed: Arc<Notify>,
 }
 
 impl Loops {
-    /// Starts watching the Nodes. Nothing else runs before [`Loops::run`].
+    /// Starts watching the Nodes and the pushed images. Nothing else runs before [`Loops::run`].
     pub fn new(options: Options, budget: Budget, mut context: Context) -> Loops {
         let without_images = InformerOptions::default().transform(forget_images);
         let nodes = Informer::start(&context.client, without_images, &context.process.shutdown);
         context.nodes = Some(nodes.clone());
-        Loops { options, budget, context, nodes, directory: Directory::default(), status_changed: Arc::default() }
+        let peers = Arc::new(Peers {
+            own_name: context.node.name.clone(),
+            identity: TlsFiles::new(&options.client_ca_file, &options.tls_cert_file, &options.tls_private_key_file),
+            nodes: nodes.clone(),
+            store: Store::new(context.node.root_dir.join("pushed-images"), budget.thresholds),
+        });
+        context.runtime.set_peers(peers.clone());
+        let pushed =
+            Holder::new(Names::start(&context.client, &context.node.root_dir, &context.process.shutdown), peers);
+        context.pushed = Some(pushed.clone());
+        Loops {
+            options,
+            budget,
+            context,
+            nodes,
+            pushed,
+            directory: Directory::default(),
+            status_changed: Arc::default(),
+        }
     }
 
     /// Opens the agent's listeners, and runs all loops until the shutdown or until one of them fails.
@@ -59,7 +80,7 @@ impl Loops {
         cri_sockets: Vec<PathBuf>,
     ) -> Result<(), Error> {
         let Loops { options, context, directory, .. } = self;
-        let tls = TlsFiles::new(&options.client_ca_file, &options.tls_cert_file, &options.tls_private_key_file);
+        let tls = self.pushed.peers.identity.clone();
         let address = SocketAddr::new(options.address, options.port);
         let meter = Arc::new(Meter::default());
         let traces = options.telemetry.trace_dir.clone();
@@ -196,7 +217,7 @@ impl Loops {
     }
 
     /// Runs the smaller services for pods: new tokens after a jump of the clock, graceful node shutdown, the tracking of the node's
-    /// listening ports, the containers' loggers and the CRI socket.
+    /// listening ports, the containers' loggers, the pushed images and the CRI socket.
     async fn assist_pods(&self, cri_sockets: Vec<PathBuf>) -> Result<(), Error> {
         let Loops { options, context, directory, status_changed, .. } = self;
         let shutdown = &context.process.shutdown;
@@ -214,6 +235,8 @@ impl Loops {
             supervised!("node-shutdown", warden.run()),
             supervised!("node-ports", context.runtime.track_listeners(shutdown)),
             shutdown.token().run_until_cancelled(supervised!("loggers", context.runtime.supervise_loggers())),
+            shutdown.token().run_until_cancelled(supervised!("pushed-images", self.pushed.names.follow())),
+            shutdown.token().run_until_cancelled(supervised!("pushed-image-gc", self.pushed.sweep_regularly())),
             cri::run(context, directory.clone(), &options.runtime_dir, cri_sockets, containerd),
         );
         Ok(())

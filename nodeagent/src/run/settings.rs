@@ -137,6 +137,7 @@ pub fn describe_node(
         annotations: [
             (FOLDER.to_owned(), directories.folder().display().to_string()),
             (CAPABLE.to_owned(), "true".to_owned()),
+            (keelson_images::protocol::CAPABLE.to_owned(), "true".to_owned()),
             (keelson_standby::CAPABLE.to_owned(), "true".to_owned()),
             (keelson_fencing::CAPABLE.to_owned(), fencing_capability(options)?.to_owned()),
             (CONFIRMS.to_owned(), "true".to_owned()),

@@ -65,8 +65,9 @@ impl Runtime {
         if !sandbox.ready || (sandbox.pid == 0 && sandbox.pins.is_none()) {
             return Err(Error::NotRunning(sandbox.id.clone()));
         }
+        let name = extras.pushed_image.as_ref().unwrap_or(&spec.image);
         let (image, unpacked) =
-            inner.images.find(&spec.image).await?.ok_or_else(|| Error::ImageNotPresent(spec.image.clone()))?;
+            inner.images.find(name).await?.ok_or_else(|| Error::ImageNotPresent(spec.image.clone()))?;
 
         let neighbour = spec.processes_of.as_deref().map(|target| self.running_pid(target)).transpose()?;
 

@@ -62,7 +62,7 @@ pub use counts::{Count, Counts};
 pub use error::Error;
 pub use exec::Resizer;
 pub(crate) use extras::{Extras, HugePageLimit};
-pub(crate) use image::{PAUSE_BINARY, full_image_name};
+pub(crate) use image::{PAUSE_BINARY, full_image_name, is_pushed_image, pushed_image_name};
 pub(crate) use occupancy::{Emptied, pids_below};
 pub(crate) use oci::RootFs;
 pub use options::{Options, Registries};
@@ -234,6 +234,25 @@ impl Runtime {
         let pulled = self.inner.images.pull(reference, auths).await;
         crate::metrics::runtime_operation("pull_image", pulled.is_ok(), began);
         Ok(pulled?.0)
+    }
+
+    /// Lets pulls take blobs from other nodes.
+    pub(crate) fn set_peers(&self, peers: Arc<crate::blobs::Peers>) {
+        self.inner.images.peers.get_or_init(|| peers);
+    }
+
+    /// Pulls a pushed image from the nodes that hold it.
+    pub(crate) async fn pull_pushed(
+        &self,
+        peers: &crate::blobs::Peers,
+        image: &keelson_images::Image,
+    ) -> Result<Image, Error> {
+        self.inner.images.pull_pushed(peers, image).await
+    }
+
+    /// Returns a layer for another node, if it is one of the image `repository@digest`.
+    pub(crate) async fn pulled_layer(&self, image: &str, layer: &str) -> Result<Option<crate::blobs::Pieces>, Error> {
+        self.inner.images.pulled_layer(image, layer).await
     }
 
     /// What the registry has under this name now, if it tells.

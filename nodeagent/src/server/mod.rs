@@ -4,6 +4,7 @@
 mod copier;
 mod exec;
 mod guests;
+mod images;
 mod inspection;
 mod log_format;
 mod logs;

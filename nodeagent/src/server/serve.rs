@@ -82,6 +82,12 @@ async fn respond(
     peer: Option<Identity>,
     request: Request<Incoming>,
 ) -> Response<Body> {
+    let node = peer.as_ref().filter(|peer| peer.organizations.iter().any(|group| group == "system:nodes"));
+    let node = node.and_then(|node| node.common_name.strip_prefix("system:node:"));
+    if request.uri().path().starts_with(keelson_images::protocol::PREFIX) {
+        let is_api_server = tls::only_api_servers(peer.as_ref()).is_ok();
+        return Box::pin(super::images::respond(&service.context, is_api_server, node, request)).await;
+    }
     let kind = request.headers().get(header::CONTENT_TYPE).map(http::HeaderValue::as_bytes).unwrap_or_default();
     if !kind.starts_with(b"application/grpc") {
         let head = request.into_parts().0;
@@ -90,9 +96,8 @@ async fn respond(
         return if head.method == http::Method::HEAD { response.map(|_| Body::empty()) } else { response };
     }
     let name = request.uri().path().split('/').nth(1);
-    let node = peer.as_ref().filter(|peer| peer.organizations.iter().any(|group| group == "system:nodes"));
     if name == Some(moves_server::SERVICE_NAME)
-        && let Some(caller) = node.and_then(|node| node.common_name.strip_prefix("system:node:"))
+        && let Some(caller) = node
     {
         let Ok(response) =
             MovesServer::new(PeerService { context: service.context.clone(), caller: caller.to_owned() })

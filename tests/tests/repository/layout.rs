@@ -70,11 +70,12 @@ fn a_component_depends_on_crates_under_proto_and_on_no_other_component() {
 #[test]
 fn the_crates_under_proto_are_layered() {
     let dependencies = dependencies();
-    let allowed: [(&str, &[&str]); 18] = [
+    let allowed: [(&str, &[&str]); 19] = [
         ("keelson-claims", &[]),
         ("keelson-copier", &["keelson-objects"]),
         ("keelson-files", &[]),
         ("keelson-commit", &[]),
+        ("keelson-images", &[]),
         ("keelson-formats", &["keelson-commit"]),
         ("keelson-cel", &["keelson-formats"]),
         ("keelson-nftables", &["keelson-files"]),
@@ -84,7 +85,7 @@ fn the_crates_under_proto_are_layered() {
         ("keelson-tls", &[]),
         ("keelson-process", &["keelson-files", "keelson-formats", "keelson-tls"]),
         // It is built for macOS and Windows too, which the other crates do not serve.
-        ("keelson-cli", &["keelson-formats", "keelson-objects", "keelson-standby", "keelson-tls"]),
+        ("keelson-cli", &["keelson-formats", "keelson-images", "keelson-objects", "keelson-standby", "keelson-tls"]),
         ("keelson-questions", &[]),
         (
             "keelson-client",

@@ -62,11 +62,14 @@ pub fn preemptor(message: &str) -> Option<&str> {
 pub enum PullError {
     Denied,
     NotFound,
+    /// The holders of a pushed image have failed.
+    NotHeld,
 }
 
 pub fn pull_error(message: &str) -> (&str, Option<PullError>) {
     let error = between(message, "ErrImagePull: ", "").unwrap_or(message);
     let phrases = [
+        ("no node gives the blob", PullError::NotHeld),
         ("unauthorized|denied|authorization|forbidden|credentials", PullError::Denied),
         ("not found|manifest unknown|invalid reference|couldn't parse", PullError::NotFound),
     ];

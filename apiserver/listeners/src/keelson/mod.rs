@@ -7,6 +7,7 @@ pub(crate) mod past;
 
 use std::sync::Arc;
 
+use apiserver_handlers::images::{self, Operation};
 use hyper::body::Incoming;
 use keelson_objects::status::StatusError;
 
@@ -14,7 +15,7 @@ use super::{gate::Gate, table::Keelson};
 use crate::caller::{Caller, Parameters};
 use crate::explain;
 use crate::messages::body;
-use crate::messages::message::{Head, Response, json};
+use crate::messages::message::{Build as _, Head, Response, json, ok};
 use crate::user::User;
 
 pub(super) async fn respond(
@@ -40,6 +41,14 @@ pub(super) async fn respond(
             json(&explain::plan(caller, &gate.explain, &gate.runtime, body).await?)
         }
         Keelson::History(route) => crate::keelson::history::respond(route, gate, &caller, head, &parameters).await,
+        Keelson::Images(operation) => {
+            let body = match payload {
+                Some(payload) => body::read(head, payload).await?,
+                None => bytes::Bytes::new(),
+            };
+            let media_type = if operation == Operation::Read { "application/octet-stream" } else { "application/json" };
+            Ok(ok().content_type(media_type).bytes(images::respond(operation, &caller, &parameters, body).await?))
+        }
         Keelson::Servers => json(&crate::keelson::control_plane::describe(&caller).await?),
     }
 }

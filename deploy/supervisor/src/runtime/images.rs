@@ -2,16 +2,15 @@
 //!
 //! containerd's own `ctr` knows the archives' forms. The agent unpacks an image when a pod first needs it.
 
-use std::fs::File;
-use std::io::{self, BufRead, BufReader, Read, Write};
+use std::io::{self, BufReader, Read, Write};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use flate2::bufread::MultiGzDecoder;
+use keelson_cli::images::write_tar;
 use keelson_cli::{Error, Result};
-use ruzstd::decoding::StreamingDecoder;
+pub use keelson_images::whole_name;
 use serde_json::Value;
 
 use super::loaded_images;
@@ -155,31 +154,6 @@ fn feeding<Seen>(
     })
 }
 
-fn write_tar(archive: &Path, output: &mut dyn Write) -> io::Result<()> {
-    if archive.is_dir() {
-        let mut builder = tar::Builder::new(output);
-        builder.sparse(false);
-        return builder.append_dir_all(".", archive).and_then(|()| builder.finish());
-    }
-    let mut input = BufReader::new(File::open(archive)?);
-    loop {
-        match *input.fill_buf()? {
-            [0x1f, 0x8b, ..] => return io::copy(&mut MultiGzDecoder::new(input), output).map(drop),
-            [0x28, 0xb5, 0x2f, 0xfd, ..] => {
-                io::copy(&mut StreamingDecoder::new(&mut input).map_err(io::Error::other)?, output)?
-            }
-            // A frame of zstd that is to be skipped, with its length (RFC 8878, 3.1.2).
-            [0x50..=0x5f, 0x2a, 0x4d, 0x18, a, b, c, d, ..] => {
-                io::copy(&mut (&mut input).take(8 + u64::from(u32::from_le_bytes([a, b, c, d]))), &mut io::sink())?
-            }
-            _ => return io::copy(&mut input, output).map(drop),
-        };
-        // Empties the buffer, so that the next frame's beginning is seen whole.
-        let offset = io::Seek::stream_position(&mut input)?;
-        io::Seek::seek(&mut input, io::SeekFrom::Start(offset))?;
-    }
-}
-
 /// As containerd will name the images; `ctr` does not tell.
 fn names_in(archive: &Path) -> io::Result<Vec<String>> {
     let (reader, writer) = io::pipe()?;
@@ -211,16 +185,6 @@ fn names(oci: &Value, docker: &Value) -> Vec<String> {
         manifests.iter().filter_map(|manifest| keys.iter().find_map(|key| manifest["annotations"][key].as_str()));
     // Without one of these it is a bare tag.
     names.filter(|name| name.contains(['/', ':', '@'])).map(str::to_owned).collect()
-}
-
-/// With the registry and the tag that a short name implies.
-pub fn whole_name(name: &str) -> String {
-    let (registry, path) = match name.split_once('/') {
-        Some((first, rest)) if first.contains(['.', ':']) || first == "localhost" => (first, rest),
-        _ => ("docker.io", name),
-    };
-    let library = if registry == "docker.io" && !path.contains('/') { "library/" } else { "" };
-    format!("{registry}/{library}{path}{}", if path.contains(':') { "" } else { ":latest" })
 }
 
 #[cfg(test)]

@@ -44,7 +44,12 @@ impl Sources for Job {
 impl Job {
     /// Creates and starts a new instance of a container, after removing a leftover that never ran. `attempt` is its restart
     /// count.
-    pub(super) async fn start_container(&self, name: &str, attempt: u32) -> Result<Done, Failure> {
+    pub(super) async fn start_container(
+        &self,
+        name: &str,
+        attempt: u32,
+        pushed_image: Option<String>,
+    ) -> Result<Done, Failure> {
         let container = self.container(name)?;
         let sandbox = self.sandbox.as_ref().ok_or_else(|| Failure::new("the pod has no sandbox"))?;
         if let Some(id) = &self.leftover {
@@ -52,15 +57,22 @@ impl Job {
         }
         self.check_mounts_respond(&container).await?;
         self.context.lease_gate.pass(&self.pod).await.map_err(|error| Failure::because("WaitingForLease", error))?;
-        throttled(&self.context.starts, self.create_and_start(&container, sandbox, attempt)).await
+        throttled(&self.context.starts, self.create_and_start(&container, sandbox, attempt, pushed_image)).await
     }
 
     /// Creates the container in the runtime and starts it, with Created, Started or Failed events.
-    async fn create_and_start(&self, container: &Container, sandbox: &Sandbox, attempt: u32) -> Result<Done, Failure> {
+    async fn create_and_start(
+        &self,
+        container: &Container,
+        sandbox: &Sandbox,
+        attempt: u32,
+        pushed_image: Option<String>,
+    ) -> Result<Done, Failure> {
         let name = container.name.as_str();
-        let (made, redaction) = self.create(container, sandbox, attempt).await.inspect_err(|failure| {
-            self.events.warning(name, "Failed", &format!("Error: {}", failure.message));
-        })?;
+        let (made, redaction) =
+            self.create(container, sandbox, attempt, pushed_image).await.inspect_err(|failure| {
+                self.events.warning(name, "Failed", &format!("Error: {}", failure.message));
+            })?;
         self.events.normal(name, "Created", "Container created");
         let (job, created) = (self.clone(), made.clone());
         let gate = move || job.apply_node_policies(&created).and_then(|()| job.context.lease_gate.check(&job.pod));
@@ -88,6 +100,7 @@ impl Job {
         container: &Container,
         sandbox: &Sandbox,
         attempt: u32,
+        pushed_image: Option<String>,
     ) -> Result<(runtime::Container, Redaction), Failure> {
         let config_error = |message: String| Failure::because("CreateContainerConfigError", message);
         self.references.synced().await;
@@ -96,6 +109,7 @@ impl Job {
             self.context.services.synced().await;
         }
         let (given, mut extras) = self.devices_of(container).await.map_err(config_error)?;
+        extras.pushed_image = pushed_image;
         // Few Jobs sync their results, and one that has succeeded does not run again after a power cut.
         extras.syncs_at_exit = volumes::writes_persistent_data(&self.pod, container);
         let (job, described) = (self.clone(), container.clone());

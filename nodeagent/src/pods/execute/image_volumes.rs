@@ -4,7 +4,6 @@ use k8s_openapi::api::core::v1::{Container, Volume};
 
 use super::super::message::Failure;
 use super::{Job, blocking};
-use crate::images::ensure;
 use crate::{spec, volumes};
 
 impl Job {
@@ -29,9 +28,7 @@ impl Job {
                 image_pull_policy: source.pull_policy.clone(),
                 ..Container::default()
             };
-            let secrets = self.references.pull_secrets(&self.pod);
-            let image = ensure::ensure(&self.context.runtime, &self.events, &wanted, &secrets).await;
-            let image = image.map_err(|failure| Failure {
+            let image = self.image_for(&wanted).await.map_err(|failure| Failure {
                 message: failure.reason.message.clone(),
                 reason: Some(failure.reason),
                 retry: true,

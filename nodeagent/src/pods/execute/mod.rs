@@ -55,6 +55,11 @@ pub struct Job {
 impl Job {
     /// Executes the action, and records its span and metrics.
     pub async fn run(self, action: Action) -> Result<Done, Failure> {
+        self.run_with(action, None).await
+    }
+
+    /// `pushed_image` is the ID of the pushed image that was ensured for the container which the action starts.
+    pub(crate) async fn run_with(self, action: Action, pushed_image: Option<String>) -> Result<Done, Failure> {
         let span = self.span(&action);
         let (began, (work, operation)) = (std::time::Instant::now(), names_in_metrics(&action));
         let mounts = action == Action::MountVolumes && spec::spec(&self.pod).volumes.is_some();
@@ -69,7 +74,9 @@ impl Job {
                 Action::StopSandbox { id } => self.stop_sandbox(id).await,
                 Action::RemoveSandbox { id } => self.remove_sandbox(id).await,
                 Action::EnsureImage { container } => self.ensure_image(&container).await,
-                Action::StartContainer { container, attempt, .. } => self.start_container(&container, attempt).await,
+                Action::StartContainer { container, attempt, .. } => {
+                    self.start_container(&container, attempt, pushed_image).await
+                }
                 Action::PostStart { container, id } => self.post_start(&container, &id).await,
                 Action::StopContainer { container, id, deadline, message } => {
                     self.stop_container(&container, &id, deadline, &message).await
@@ -143,6 +150,12 @@ impl Job {
         }
     }
 
+    async fn image_for(&self, container: &Container) -> Result<runtime::Image, ensure::Failure> {
+        let (context, secrets) = (&self.context, self.references.pull_secrets(&self.pod));
+        let (namespace, pushed) = (spec::namespace(&self.pod), context.pushed.as_deref());
+        ensure::ensure_in(namespace, pushed, &context.runtime, &self.events, container, &secrets).await
+    }
+
     /// Makes the image of container `name` available according to its pull policy, and returns the image ID.
     async fn ensure_image(&self, name: &str) -> Result<Done, Failure> {
         let container = self.container(name)?;
@@ -150,9 +163,7 @@ impl Job {
         if named {
             self.references.synced().await;
         }
-        let secrets = self.references.pull_secrets(&self.pod);
-        let ensured = ensure::ensure(&self.context.runtime, &self.events, &container, &secrets).await;
-        match ensured.inspect_err(|_| self.warn_of_missing_pull_secrets()) {
+        match self.image_for(&container).await.inspect_err(|_| self.warn_of_missing_pull_secrets()) {
             Ok(image) => Ok(Done::Image(image.image_id)),
             Err(failure) => Err(Failure {
                 message: failure.reason.message.clone(),

@@ -8,7 +8,7 @@ use containerd_client::services::v1::{
     AbortRequest, DeleteContentRequest, Info, InfoRequest, PluginsRequest, ReadContentRequest, UpdateRequest,
     WriteAction, WriteContentRequest,
 };
-use futures::{Stream, StreamExt};
+use futures::{Stream, StreamExt, TryStreamExt as _};
 use keelson_files::damage::{AsEvidence, Evidence, Failure, examine};
 use sha2::Digest as _;
 use tokio::sync::mpsc;
@@ -22,6 +22,9 @@ use crate::runtime::containerd::{Containerd, LAYER_TIMEOUT, LEASE_TIMEOUT, Lease
 pub const DOCUMENT_LIMIT: usize = 8 << 20;
 /// One message to containerd.
 const PIECE: usize = 512 << 10;
+
+/// The label of a blob that only a namespace has pushed.
+pub const PRIVATE: &str = "keelson.dev/private";
 
 pub type Labels = HashMap<String, String>;
 
@@ -61,6 +64,19 @@ impl Containerd {
         let request = InfoRequest { digest: digest.to_string() };
         let response = missing_is_fine(self.content().info(request).await, "looking for content")?;
         Ok(response.and_then(|response| response.into_inner().info))
+    }
+
+    /// Returns true if the blob is here, and not [`PRIVATE`].
+    pub async fn has_shared_blob(&self, digest: &str) -> Result<bool, Error> {
+        Ok(self.blob_info(digest).await?.is_some_and(|info| info.labels.get(PRIVATE).is_none_or(String::is_empty)))
+    }
+
+    /// Nothing is read before the stream is polled.
+    pub fn read_blob(&self, digest: &str) -> crate::blobs::Pieces {
+        let request = ReadContentRequest { digest: digest.to_owned(), offset: 0, size: 0 };
+        let mut client = self.with_timeout(Some(LAYER_TIMEOUT)).content();
+        let opening = futures::stream::once(async move { client.read(request).await.map(tonic::Response::into_inner) });
+        opening.try_flatten().map_ok(|piece| Bytes::from(piece.data)).map_err(std::io::Error::other).boxed()
     }
 
     /// A manifest or a config; `None` where the store does not have it.
@@ -240,10 +256,12 @@ fn finished(status: tonic::Status) -> Result<(), Error> {
     }
 }
 
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum WriteError<E> {
     /// Where the bytes come from.
+    #[error("{0}")]
     Source(E),
     /// Where they go.
+    #[error("{0}")]
     Store(Error),
 }

@@ -5,6 +5,7 @@
 //! fails for good. The image gets its name when all of it is on the disk.
 
 use std::collections::HashMap;
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,12 +13,15 @@ use containerd_client::types::Descriptor as Target;
 use futures::stream::{self, TryStreamExt as _};
 use oci_client::Reference;
 
-use super::content::{Blob, DOCUMENT_LIMIT, Labels, WriteError};
+use super::content::{Blob, DOCUMENT_LIMIT, Labels, PRIVATE, WriteError};
 use super::documents::{Config, Descriptor, Manifest, Search};
+use super::pushed::{self, Holders};
 use super::remote::{self, RegistryError, Remote};
+use super::sharing::Neighbor;
 use super::store::Images;
 use super::unpack::Attempt;
 use super::{Unpacked, access, reference};
+use crate::blobs::{Peers, Pieces};
 use crate::runtime::containerd::Lease;
 use crate::runtime::{Error, Image, RegistryAuth};
 
@@ -26,6 +30,12 @@ const PARALLEL_LAYERS: usize = 3;
 /// How long a pull waits for a node-wide slot before it proceeds without one. Any pod can name a slow registry, which must not
 /// block pulls from the others.
 const MAX_QUEUE_TIME: Duration = Duration::from_secs(15);
+
+/// Where the documents and blobs of one pull come from.
+enum Source<'a> {
+    Registry(&'a Remote, Neighbor),
+    Pushed(Holders<'a>),
+}
 
 impl Images {
     /// Pulls and unpacks the image with the reference `text`. Tries the credentials in `auths` in order, or pulls anonymously
@@ -39,12 +49,26 @@ impl Images {
         let lease = self.containerd.lease("pull").await?;
         let outcome = self.pull_leased(&reference, auths, &lease).await;
         self.containerd.release(lease).await;
-        let name = reference::name(&reference);
-        match outcome {
-            Ok(pulled) => Ok(pulled),
-            Err(Failure::Node(error)) => Err(Error::PullImage { reference: name, reason: error.to_string() }),
-            Err(Failure::Registry(failure)) => Err(pull_error(name, failure)),
+        outcome.map_err(|failure| failure.into_error(&reference::name(&reference)))
+    }
+
+    /// Pulls and unpacks a pushed image, under its [local name](pushed::local_name).
+    pub async fn pull_pushed(&self, peers: &Peers, image: &keelson_images::Image) -> Result<Image, Error> {
+        let name = pushed::local_name(&image.content);
+        let (reference, _turn) = (reference::parse(&name)?, self.turns.acquire(&name).await);
+        if let Some((present, _)) = self.find(&name).await? {
+            return Ok(present);
         }
+        let _of_node = tokio::time::timeout(MAX_QUEUE_TIME, self.pulls.acquire()).await;
+        let holders = Holders::open(peers, image).await;
+        let source = Source::Pushed(holders.map_err(|why| Failure::Holders(why).into_error(&image.name))?);
+        // No pod has these credentials, so an agent of an earlier release does not give the image away either.
+        let nobody = RegistryAuth::Bearer { token: crate::runtime::random_id(16) };
+        let lease = self.containerd.lease("pull").await?;
+        let outcome =
+            self.fetch_image(&source, &reference, image.content.top.digest.to_string(), &nobody, &lease).await;
+        self.containerd.release(lease).await;
+        Ok(outcome.map_err(|failure| failure.into_error(&image.name))?.0)
     }
 
     /// Asks the registry which digest the tag of the reference `text` points to. Returns `None` on any error.
@@ -67,17 +91,39 @@ impl Images {
         if let Some(present) = self.reuse_if_present(reference, &digest, auth).await? {
             return Ok(present);
         }
+        let neighbor =
+            Neighbor::new(self.peers.get().cloned(), format!("{}@{digest}", reference::repository(reference)));
+        self.fetch_image(&Source::Registry(&remote, neighbor), reference, digest, auth, lease).await
+    }
+
+    /// Fetches and unpacks the image with this digest, and records `reference` as its name.
+    async fn fetch_image(
+        &self,
+        source: &Source<'_>,
+        reference: &Reference,
+        digest: String,
+        auth: &RegistryAuth,
+        lease: &Lease,
+    ) -> Result<(Image, Arc<Unpacked>), Failure> {
         let mut search = Search::new(&digest);
         let manifest = loop {
             let Some(next) = search.next_digest() else {
                 let why = "no match for platform in manifest: not found".to_owned();
                 return Err(Failure::Registry(RegistryError::Other(why).into()));
             };
-            let document = remote.manifest(&next).await?;
+            let document = match source {
+                Source::Registry(remote, _) => remote.manifest(&next).await?,
+                Source::Pushed(holders) => holders.document(&next).map_err(Failure::Holders)?,
+            };
             if let Some(manifest) = search.read(next, document)? {
                 break manifest;
             }
         };
+        if let Source::Pushed(holders) = source {
+            for blob in manifest.layers.iter().chain([&manifest.config]) {
+                holders.blob(&blob.digest).map_err(Failure::Holders)?;
+            }
+        }
         // From the manifest up: each index points to the document below it, and the top one is the image.
         let (mut labels, mut target) = (references(&manifest), Target::default());
         for document in search.chain.into_iter().rev() {
@@ -90,12 +136,18 @@ impl Images {
                 annotations: HashMap::new(),
             };
         }
+        let name = reference::name(reference);
         // An image that was on this node before may have been removed because it is damaged.
-        let mut attempt = Attempt { lease, is_thorough: self.was_verified(&digest), has_found_damage: false };
-        let unpacked = self.fetch_and_unpack(&remote, &manifest, &mut attempt).await?;
+        let mut attempt = Attempt {
+            lease,
+            is_thorough: self.was_verified(&digest),
+            has_found_damage: false,
+            private_scope: pushed::private_scope(&name),
+            is_from_registry: matches!(source, Source::Registry(..)),
+        };
+        let unpacked = self.fetch_and_unpack(source, &manifest, &mut attempt).await?;
         self.containerd.sync_blobs().await?;
 
-        let name = reference::name(reference);
         self.record_names(reference, &target, auth).await?;
         tracing::info!(image = name, digest, config = unpacked.config_digest, "image pulled");
         if attempt.has_found_damage && !self.damage.has_image(&name) {
@@ -138,25 +190,27 @@ impl Images {
     /// Fetches an image's config and missing layers, and unpacks them into snapshots. Damaged blobs are fetched again.
     async fn fetch_and_unpack(
         &self,
-        remote: &Remote,
+        source: &Source<'_>,
         manifest: &Manifest,
         attempt: &mut Attempt<'_>,
     ) -> Result<Arc<Unpacked>, Failure> {
-        let lease = attempt.lease;
         if manifest.config.size > DOCUMENT_LIMIT as i64 {
             return Err(Error::InvalidSpec(format!("the image's config is larger than {DOCUMENT_LIMIT} bytes")).into());
         }
         attempt.has_found_damage |= self.containerd.discard_if_damaged(&manifest.config.digest).await?;
-        self.fetch(remote, &manifest.config, lease).await?;
+        self.fetch(source, &manifest.config, attempt).await?;
         let digest = &manifest.config.digest;
         let missing = || Error::InvalidSpec(format!("config {digest} went away"));
+        if !attempt.has_blob(&self.containerd, digest).await? {
+            return Err(missing().into());
+        }
         let document = self.containerd.read_document(digest).await?.ok_or_else(missing)?;
         let config = Config::parse(digest, &document)?;
         // The second round may find that a blob which was here already is damaged.
         for round in 0..3 {
             if round > 0 {
                 stream::iter(manifest.layers.iter().map(Ok))
-                    .try_for_each_concurrent(PARALLEL_LAYERS, |layer| self.fetch(remote, layer, lease))
+                    .try_for_each_concurrent(PARALLEL_LAYERS, |layer| self.fetch_layer(source, layer, attempt))
                     .await?;
             }
             if let Some(top) = self.unpack(manifest, &config, attempt).await? {
@@ -168,23 +222,61 @@ impl Images {
             .into())
     }
 
-    /// Downloads a blob into containerd's content store unless it is already there.
-    async fn fetch(&self, remote: &Remote, blob: &Descriptor, lease: &Lease) -> Result<(), Failure> {
-        if self.containerd.blob_info(&blob.digest).await?.is_some() {
-            return Ok(());
+    /// Asks another node for a layer before the registry.
+    async fn fetch_layer(&self, source: &Source<'_>, layer: &Descriptor, attempt: &Attempt<'_>) -> Result<(), Failure> {
+        if let Source::Registry(_, neighbor) = source
+            && self.containerd.blob_info(&layer.digest).await?.is_none()
+        {
+            neighbor.try_fetch(&self.containerd, layer, attempt.lease).await;
         }
+        self.fetch(source, layer, attempt).await
+    }
+
+    /// Downloads a blob into containerd's content store unless it is already there.
+    async fn fetch(&self, source: &Source<'_>, blob: &Descriptor, attempt: &Attempt<'_>) -> Result<(), Failure> {
+        match source {
+            _ if attempt.has_blob(&self.containerd, &blob.digest).await? => Ok(()),
+            Source::Registry(remote, _) => self.download(remote, blob, attempt.lease).await,
+            Source::Pushed(holders) => {
+                holders.fetch(&self.containerd, &blob.digest, attempt.lease).await.map_err(Failure::Holders)
+            }
+        }
+    }
+
+    async fn download(&self, remote: &Remote, blob: &Descriptor, lease: &Lease) -> Result<(), Failure> {
+        let is_private =
+            self.containerd.blob_info(&blob.digest).await?.is_some_and(|info| info.labels.contains_key(PRIVATE));
         let stream = remote.blob(blob).await.map_err(|mut failure| {
             failure.notes.push(format!("while fetching {}", blob.digest));
             failure
         })?;
         let target = Blob { digest: &blob.digest, size: blob.size, labels: Labels::new() };
-        match self.containerd.write_blob_stream(target, stream, lease).await {
+        let stored = match is_private {
+            true => self.share_if_same(&blob.digest, stream).await,
+            false => self.containerd.write_blob_stream(target, stream, lease).await,
+        };
+        match stored {
             Ok(()) => Ok(()),
             Err(WriteError::Store(error)) => Err(Failure::Node(error)),
             Err(WriteError::Source(error)) => {
                 Err(Failure::Registry(RegistryError::Unavailable(format!("reading {}: {error}", blob.digest)).into()))
             }
         }
+    }
+
+    /// A private blob is no secret if a registry has the same bytes. containerd would not read those of a blob that it has.
+    async fn share_if_same(&self, digest: &str, mut pieces: Pieces) -> Result<(), WriteError<io::Error>> {
+        let mut hasher = keelson_images::Hasher::default();
+        while let Some(piece) = pieces.try_next().await.map_err(WriteError::Source)? {
+            hasher.update(&piece);
+        }
+        if hasher.finish().as_str() != digest {
+            return Err(WriteError::Source(io::Error::other("its content has another digest")));
+        }
+        self.containerd
+            .set_blob_labels(digest, [(PRIVATE.to_owned(), String::new())].into())
+            .await
+            .map_err(WriteError::Store)
     }
 
     /// Writes a manifest or an index into the content store, and sets its labels.
@@ -206,11 +298,23 @@ pub(super) fn references(manifest: &Manifest) -> Labels {
     labels
 }
 
-/// The cause of a failed pull: the registry or this node.
+/// The cause of a failed pull: the registry, the holders of a pushed image, or this node.
 enum Failure {
     Registry(remote::Failure),
+    Holders(String),
     /// The image could not be parsed, stored or unpacked on this node.
     Node(Error),
+}
+
+impl Failure {
+    fn into_error(self, name: &str) -> Error {
+        let reference = name.to_owned();
+        match self {
+            Failure::Registry(failure) => pull_error(reference, failure),
+            Failure::Holders(reason) => Error::PullImage { reference, reason },
+            Failure::Node(error) => Error::PullImage { reference, reason: error.to_string() },
+        }
+    }
 }
 
 impl From<Error> for Failure {

@@ -16,7 +16,7 @@ use tonic::Code;
 use super::content::has_digest;
 use super::documents::{Config, Execution, Manifest, Search};
 use super::unpack::{Attempt, Layers};
-use super::{access, reference};
+use super::{access, pushed, reference};
 use crate::damage::Damage;
 use crate::fairness::KeyedSemaphore;
 use crate::runtime::containerd::{Containerd, failed, missing_is_fine};
@@ -36,6 +36,7 @@ pub struct Images {
     /// Where the snapshotter keeps its files, once containerd has said so.
     pub directory: OnceLock<PathBuf>,
     pub(super) registries: Registries,
+    pub peers: OnceLock<Arc<crate::blobs::Peers>>,
     pub(super) pulls: Semaphore,
     pub(super) pulls_by_registry: KeyedSemaphore,
     /// Of those who want the same image, one downloads it.
@@ -58,7 +59,7 @@ struct Summary {
     size: u64,
 }
 
-enum Documents {
+pub(super) enum Documents {
     Whole(Box<(Manifest, Config)>),
     /// This one is missing, or does not match its digest.
     Damaged(String),
@@ -94,6 +95,7 @@ impl Images {
             directory: OnceLock::new(),
             containerd,
             registries,
+            peers: OnceLock::new(),
             pulls: Semaphore::new(parallel_pulls.max(1)),
             pulls_by_registry: KeyedSemaphore::new(parallel_pulls.max(1)),
             turns: KeyedSemaphore::new(1),
@@ -151,7 +153,13 @@ impl Images {
             }
         };
         let lease = self.containerd.lease("unpack").await?;
-        let mut attempt = Attempt { lease: &lease, is_thorough: is_new_record, has_found_damage: false };
+        let mut attempt = Attempt {
+            lease: &lease,
+            is_thorough: is_new_record,
+            has_found_damage: false,
+            private_scope: pushed::private_scope(&record.name),
+            is_from_registry: false,
+        };
         let top = self.unpack(&manifest, &config, &mut attempt).await;
         let has_found_damage = attempt.has_found_damage;
         self.containerd.release(lease).await;
@@ -203,7 +211,7 @@ impl Images {
         }
     }
 
-    async fn documents(&self, digest: &str) -> Result<Documents, Error> {
+    pub(super) async fn documents(&self, digest: &str) -> Result<Documents, Error> {
         let mut search = Search::new(digest);
         let manifest = loop {
             let Some(next) = search.next_digest() else { return Ok(Documents::OtherPlatform) };

@@ -50,6 +50,20 @@ pub struct Attempt<'a> {
     /// Also compares what this agent has compared before.
     pub is_thorough: bool,
     pub has_found_damage: bool,
+    /// The namespace's scope, if it has pushed the image for itself.
+    pub private_scope: Option<&'a str>,
+    /// The manifest may name blobs that its author has never had.
+    pub is_from_registry: bool,
+}
+
+impl Attempt<'_> {
+    /// Returns true if the blob is here, and this image may use it.
+    pub async fn has_blob(&self, containerd: &Containerd, digest: &str) -> Result<bool, Error> {
+        match self.is_from_registry {
+            true => containerd.has_shared_blob(digest).await,
+            false => Ok(containerd.blob_info(digest).await?.is_some()),
+        }
+    }
 }
 
 struct Layer<'a> {
@@ -82,17 +96,23 @@ impl Layers {
         if manifest.layers.len() != config.diff_ids.len() {
             return Err(Error::InvalidSpec("mismatched image rootfs and manifest layers".into()));
         }
+        // The first diff ID is the name of a snapshot, and must not pass for that of a private one.
+        if config.diff_ids.iter().any(|diff_id| diff_id.contains('/')) {
+            return Err(Error::InvalidSpec("a diff ID in the image's config is not a digest".into()));
+        }
+        let suffix = attempt.private_scope.map(|scope| format!("/{scope}")).unwrap_or_default();
         let mut top = String::new();
         for ((blob, diff_id), chain_id) in
             manifest.layers.iter().zip(&config.diff_ids).zip(&chain_ids(&config.diff_ids))
         {
+            let chain_id = &format!("{chain_id}{suffix}");
             let Some(name) = self.provide(&Layer { blob, diff_id, chain_id, parent: &top }, attempt).await? else {
                 return Ok(None);
             };
             top = name;
         }
         // It keeps the snapshots from the garbage collector.
-        let label = format!("containerd.io/gc.ref.snapshot.{}", self.snapshotter);
+        let label = format!("containerd.io/gc.ref.snapshot.{}{suffix}", self.snapshotter);
         self.containerd.set_blob_labels(&manifest.config.digest, [(label, top.clone())].into()).await?;
         Ok(Some(top))
     }
@@ -166,7 +186,7 @@ impl Layers {
             _ => {}
         }
         // Where there is nothing to compare it with, it serves as it did before the upgrade.
-        if self.containerd.blob_info(&layer.blob.digest).await?.is_none() {
+        if !attempt.has_blob(&self.containerd, &layer.blob.digest).await? {
             return Ok(true);
         }
         let fresh = match self.extract(layer, attempt).await {
@@ -185,7 +205,7 @@ impl Layers {
 
     /// `None` if the blob is missing or damaged.
     async fn extract(&self, layer: &Layer<'_>, attempt: &mut Attempt<'_>) -> Result<Option<Extracted>, Error> {
-        if self.containerd.blob_info(&layer.blob.digest).await?.is_none() {
+        if !attempt.has_blob(&self.containerd, &layer.blob.digest).await? {
             return Ok(None);
         }
         let key = format!("keelson-extract-{} {}", random_id(8), layer.chain_id);

@@ -66,7 +66,7 @@ async fn newer_digest(context: &Context, pod: &Pod, container: &Container) -> Op
     let reference = Reference::parse(&container.image).ok().filter(|it| it.digest.is_none())?;
     // An image that was loaded from a file has no digest of a registry.
     let (_, running) = container.image_id.split_once('@')?;
-    if asked.image_pull_policy.as_deref() == Some("Never") {
+    if asked.image_pull_policy.as_deref() == Some("Never") || crate::runtime::is_pushed_image(&container.image_id) {
         return None;
     }
     let (references, namespace) = (&context.references, spec::namespace(pod));

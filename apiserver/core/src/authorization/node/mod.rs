@@ -26,8 +26,9 @@ use uses::Use;
 
 const NODE_LEASE_NAMESPACE: &str = "kube-node-lease";
 const NODE_NAME_FIELD: &str = "spec.nodeName";
-/// The ConfigMaps that the proxy of every node follows.
-const CONFIG_MAPS: [(&str, &str); 2] = [(POOLS_NAMESPACE, POOLS_NAME), ("kube-system", "coredns-custom")];
+/// The ConfigMaps that the proxy or the agent of every node follows.
+const CONFIG_MAPS: [(&str, &str); 3] =
+    [(POOLS_NAMESPACE, POOLS_NAME), ("kube-system", "coredns-custom"), ("kube-system", "keelson-images")];
 
 /// Authorizes the requests of node agents, limiting each to the objects that its own pods use.
 pub(super) struct NodeAuthorizer {

@@ -50,6 +50,8 @@ causes! {
     ImageNotLoaded(image: String) as ImagePullFailed [InTemplate]:
         "the image {image} of {this} is not on its node, and its imagePullPolicy is Never",
         "load the image on the node (keelson images load), or change imagePullPolicy";
+    ImageNotHeld(image: String, error: String) as ImagePullFailed [NoUndo]: "the image {image} of {this} cannot be pulled: {error}",
+        "start a node that holds it, allow TCP 10250 between nodes, or push it again (keelson images push)";
     ImagePullFailed(image: String, error: String) [InTemplate]: "the image {image} of {this} cannot be pulled: {error}",
         "check the registry's name, and that the node can reach it";
     PullDenied(image: String) as ImagePullFailed [InTemplate]: "the registry denies {this} the image {image}",

@@ -9,6 +9,7 @@ pub fn failed(inquiry: &Inquiry, pod: &Pod, image: &str, message: &str) -> Probl
     let registry = host.filter(|host| host.contains(['.', ':']) || *host == "localhost").unwrap_or("docker.io");
     match recorded::pull_error(message) {
         (error, Some(PullError::NotFound)) => ImageNotFound(image.into(), error.into()).of(pod).shared(image),
+        (error, Some(PullError::NotHeld)) => ImageNotHeld(image.into(), error.into()).of(pod).shared(image),
         (error, Some(PullError::Denied)) => {
             let mut problem = PullDenied(image.into()).of(pod).shared(format!("{} {image}", pod.namespace));
             problem.involved.extend(pull_secrets(pod));

@@ -1,0 +1,83 @@
+//! Calls to the agents that hold images.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::StatusCode;
+use http_body_util::{BodyExt as _, Limited};
+use keelson_images::protocol::{CAPABLE, CHUNK_BYTES, Route};
+use keelson_objects::status::StatusError;
+use keelson_process::BoxError;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use crate::cluster::Cluster;
+use crate::fields::Fields;
+use crate::reach::{self, Destination};
+
+/// For a call that moves no blob.
+pub const SHORT_TIMEOUT: Duration = Duration::from_secs(6);
+pub const LONG_TIMEOUT: Duration = Duration::from_secs(50);
+/// So many nodes are offered an image before that is given up.
+pub const MAX_CANDIDATES: usize = 8;
+
+pub fn ready_nodes(cluster: &Cluster) -> Vec<String> {
+    let is_ready = |node: Value| {
+        node.sub("status")
+            .items("conditions")
+            .iter()
+            .any(|it| it.text("type") == "Ready" && it.text("status") == "True")
+    };
+    nodes_where(cluster, is_ready)
+}
+
+pub fn outdated_nodes(cluster: &Cluster) -> Vec<String> {
+    nodes_where(cluster, |node| keelson_objects::meta::annotation(&node, CAPABLE).is_none())
+}
+
+fn nodes_where(cluster: &Cluster, is_wanted: fn(Value) -> bool) -> Vec<String> {
+    let nodes = cluster.snapshot("", "nodes").unwrap_or_default();
+    nodes.iter().filter(|node| node.value().is_ok_and(is_wanted)).map(|node| node.name().to_owned()).collect()
+}
+
+pub async fn call<Reply: DeserializeOwned>(
+    cluster: &Cluster,
+    node: &str,
+    route: &Route,
+    body: &impl Serialize,
+    timeout: Duration,
+) -> Result<Reply, StatusError> {
+    let reply = send(cluster, node, route, json!(body).to_string().into(), timeout).await?;
+    serde_json::from_slice(&reply).map_err(StatusError::internal)
+}
+
+/// Fails with 503 if another attempt may succeed, and with 400 if the node has rejected the request.
+pub async fn send(
+    cluster: &Cluster,
+    node: &str,
+    route: &Route,
+    body: Bytes,
+    timeout: Duration,
+) -> Result<Bytes, StatusError> {
+    let outcome = tokio::time::timeout(timeout, exchange(cluster, node, route, body)).await;
+    let why = match outcome.unwrap_or_else(|_| Err("it does not respond".into())) {
+        Ok((StatusCode::OK, reply)) => return Ok(reply),
+        Ok((StatusCode::METHOD_NOT_ALLOWED, _)) => {
+            "it runs an earlier release; type `keelson upgrade` there".to_owned()
+        }
+        Ok((_, reply)) => String::from_utf8_lossy(&reply).into_owned(),
+        Err(error) => return Err(StatusError::service_unavailable(format!("node {node}: {error}"))),
+    };
+    Err(StatusError::bad_request(format!("node {node}: {why:.500}")))
+}
+
+async fn exchange(cluster: &Cluster, node: &str, route: &Route, body: Bytes) -> Result<(StatusCode, Bytes), BoxError> {
+    let object = cluster.cached("", "nodes", "", node).ok_or("there is no such node")?.value()?;
+    let (host, port) = reach::agents::agent_address(&object).ok_or("it has no address")?;
+    let uri = Destination::Host { host: host.to_owned(), port }.uri(&route.path())?;
+    let (client, request) =
+        (reach::own::agent_client(cluster, node, host)?, http::Request::post(uri).body(reach::body(body))?);
+    let (head, reply) = client.send(request).await.map_err(|error| reach::in_words(&error))?.into_parts();
+    Ok((head.status, Limited::new(reply, CHUNK_BYTES as usize).collect().await?.to_bytes()))
+}

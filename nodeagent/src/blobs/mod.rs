@@ -1,0 +1,9 @@
+//! The blobs of images outside containerd: the node's copies of pushed images, and the way to the blobs of other nodes.
+
+mod peers;
+mod store;
+#[cfg(test)]
+mod tests;
+
+pub use peers::Peers;
+pub use store::{Files, Pieces, Store};

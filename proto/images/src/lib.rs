@@ -1,0 +1,23 @@
+//! Images that are pushed to the cluster: what `keelson`, the API server and the agents agree on. Internal: nothing here is promised
+//! to other programs.
+//!
+//! The [`Catalog`] in the store says which digest a name stands for, and which two nodes *hold* its blobs. Holders keep them in plain
+//! files, out of the reach of containerd and its garbage collection. Each [`Scope`] has its own files, so a namespace can build an
+//! image only from bytes that it has sent itself.
+//!
+//! The API server authorizes a push, passes its chunks on to one holder, and keeps the copies at two. Agents fetch from the holders.
+
+#![doc(hidden)]
+#![forbid(unsafe_code)]
+
+pub mod catalog;
+mod documents;
+mod names;
+pub mod placement;
+pub mod protocol;
+#[cfg(test)]
+mod tests;
+
+pub use catalog::{Catalog, Image};
+pub use documents::{Blob, MAX_DOCUMENT_BYTES, MAX_DOCUMENTS, MAX_IMAGE_BYTES, Walk};
+pub use names::{Digest, Hasher, Scope, pushed_name, whole_name};
