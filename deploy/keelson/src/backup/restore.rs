@@ -169,7 +169,7 @@ async fn restore_cluster(layout: &Layout, source: &Source, options: &RestoreOpti
     if !cluster.is_trial {
         config::drop_outdated_keys(layout, &backed_up, &cluster)?;
     }
-    if cluster.is_trial || volumes.records.is_empty() {
+    if cluster.is_trial || !volumes.has_data() {
         volumes.left_out.iter().for_each(output::warn);
         files::remove(&awaited_volumes(layout))?;
     } else {

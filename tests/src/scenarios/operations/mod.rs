@@ -5,6 +5,7 @@ mod certificates;
 mod damaged_store;
 mod disks;
 pub mod local_backups;
+mod pushed_images;
 pub mod upgrades;
 
 use serde_json::{Value, json};
@@ -12,7 +13,7 @@ use serde_json::{Value, json};
 use super::World;
 use crate::harness::{Machine, Result, Scenario, busybox, eventually, run};
 
-pub const SCENARIOS: [Scenario<World>; 12] = [
+pub const SCENARIOS: [Scenario<World>; 13] = [
     Scenario::apart("ops-certificates", certificates::renewed_and_of_another_ca),
     Scenario::apart("ops-backups", backups::restored_on_a_bare_machine),
     Scenario::apart("ops-local-backups", local_backups::taken_shown_and_restored),
@@ -24,6 +25,7 @@ pub const SCENARIOS: [Scenario<World>; 12] = [
     Scenario::apart("ops-node-out-of-inodes", disks::out_of_inodes).slow(),
     Scenario::apart("ops-own-disks", disks::emptied_by_a_purge),
     Scenario::apart("ops-linked-disk", disks::volumes_outlive_a_purge),
+    Scenario::apart("ops-pushed-images", pushed_images::run_everywhere).slow(),
     Scenario::apart("ops-upgrades", upgrades::from_the_oldest_data_forth_and_back),
 ];
 

@@ -14,8 +14,8 @@ use keelson_supervisor::backup::volumes::copier::Agent;
 use keelson_supervisor::backup::volumes::{Contents, Record};
 use serde_json::{Value, json};
 
-use super::plan;
 use super::target::{Target, request};
+use super::{plan, pushed};
 
 const PARALLEL_NODES: usize = 8;
 
@@ -23,7 +23,7 @@ type Wanted<'a> = (&'a Record, PersistentVolumeClaim);
 
 pub async fn restore(target: &Target<'_>, contents: &Contents) -> Result<()> {
     contents.left_out.iter().for_each(output::warn);
-    if contents.records.is_empty() {
+    if !contents.has_data() {
         return Err(Error::new("the backup has no volumes").hint("name one that was taken with --volumes"));
     }
     let mut by_node: BTreeMap<&str, Vec<Wanted<'_>>> = BTreeMap::new();
@@ -40,11 +40,13 @@ pub async fn restore(target: &Target<'_>, contents: &Contents) -> Result<()> {
         }
     }
     let nodes = futures::stream::iter(by_node).map(|(home, wanted)| of_node(target, home, wanted));
-    let failures = nodes.buffer_unordered(PARALLEL_NODES).concat().await;
+    let (mut failures, images) =
+        tokio::join!(nodes.buffer_unordered(PARALLEL_NODES).concat(), pushed::restore_listed(target, contents));
+    failures.extend(images.unwrap_or_else(|error| vec![error.to_string()]));
     if failures.is_empty() {
         return Ok(());
     }
-    Err(Error::new("the cluster runs, but not all volumes are restored, and their pods wait")
+    Err(Error::new("the cluster runs, but not all volumes and images are restored, and their pods wait")
         .listing(failures)
         .hint("remove the cause and type the command again; to take them from another backup: keelson restore OTHER --volumes"))
 }

@@ -9,6 +9,7 @@ mod lost;
 mod namespace;
 mod options;
 mod plan;
+mod pushed;
 mod target;
 
 use std::os::unix::fs::MetadataExt as _;
@@ -95,6 +96,12 @@ pub async fn verify(shelf: &Shelf, contents: &Contents) -> Result<()> {
         let mut repository = Repository::new(&objects, &record.repository, Rights::Read);
         let verified = copier::run_here::<()>(&record.title(), &job, &mut repository, None).await;
         problems.extend(verified.err().map(|error| format!("{}: {error}", record.title())));
+    }
+    for saved in &contents.images {
+        output::lines([format!("Image:     {}", saved.summary())])?;
+        if saved.flaw.is_none() {
+            problems.extend(saved.verify(&objects).await.err().map(|error| format!("{}: {error}", saved.title())));
+        }
     }
     contents.left_out.iter().for_each(output::warn);
     if problems.is_empty() {

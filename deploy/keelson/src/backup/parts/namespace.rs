@@ -11,8 +11,8 @@ use keelson_supervisor::backup::volumes::Contents;
 use keelson_supervisor::cluster::Layout;
 use serde_json::{Value, json};
 
-use super::plan;
 use super::target::{Target, request};
+use super::{plan, pushed};
 
 pub async fn restore(target: &Target<'_>, backup: &Layout, contents: &Contents, original: &str) -> Result<()> {
     let name = target.options.new_name.as_deref().unwrap_or(original);
@@ -22,6 +22,7 @@ pub async fn restore(target: &Target<'_>, backup: &Layout, contents: &Contents, 
     let records = Vec::from_iter(contents.records.iter().filter(|record| record.namespace() == original));
     records.iter().try_for_each(|record| target.options.snapshot_of(record).map(drop))?;
     let uid = create(target, &earlier, name).await?;
+    pushed::restore_of_namespace(target, contents, original, name).await?;
 
     let mut volumes = Vec::new();
     for object in objects

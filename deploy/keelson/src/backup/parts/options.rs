@@ -46,7 +46,7 @@ pub struct Options {
 
     /// Also restore a volume whose copy lacks files, or has failed to be of one instant
     #[arg(long)]
-    allow_partial: bool,
+    pub allow_partial: bool,
 }
 
 fn pair(text: &str) -> Result<(String, String), &'static str> {

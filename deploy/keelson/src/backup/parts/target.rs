@@ -41,7 +41,7 @@ pub struct Target<'a> {
     pub options: &'a Options,
     /// The name of the backup's file.
     pub backup: &'a str,
-    objects: &'a Objects<'a>,
+    pub objects: &'a Objects<'a>,
     own_node: String,
     moves: HashMap<String, String>,
     /// These two are as the command has found them.

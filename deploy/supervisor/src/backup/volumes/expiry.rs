@@ -34,5 +34,6 @@ pub async fn expire(
         };
         failures.extend(expired.await.err().map(|error| format!("{path}: {error}")));
     }
+    failures.extend(super::pushed::expire(objects, series, kept_tags).await.err().map(|error| error.to_string()));
     if failures.is_empty() { Ok(()) } else { Err(Error::new("cannot prune").listing(failures)) }
 }

@@ -5,6 +5,7 @@
 mod choice;
 pub mod copier;
 mod expiry;
+pub mod pushed;
 mod record;
 mod repository;
 mod series;

@@ -9,12 +9,15 @@ use keelson_copier::{Consistency, Copied, Key};
 use keelson_objects::storage::directories::NODE;
 use serde::{Deserialize, Serialize};
 
+use super::pushed::SavedImage;
 use crate::files;
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Contents {
     pub records: Vec<Record>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub images: Vec<SavedImage>,
     /// Why the data of other volumes is not in the backup, in a sentence for each reason.
     pub left_out: Vec<String>,
 }
@@ -43,11 +46,17 @@ impl Contents {
             .map_err(|error| Error::tried("read the backup's list of volumes", error))
     }
 
+    pub fn has_data(&self) -> bool {
+        !self.records.is_empty() || !self.images.is_empty()
+    }
+
     /// Returns a line for each thing that makes the backup partial.
     pub fn flaws(&self) -> Vec<String> {
         let lines =
             |record: &Record| Vec::from_iter(record.flaws().iter().map(|flaw| format!("{}: {flaw}", record.title())));
-        self.records.iter().flat_map(lines).collect()
+        let images =
+            self.images.iter().filter_map(|saved| Some(format!("{}: {}", saved.title(), saved.flaw.as_ref()?)));
+        self.records.iter().flat_map(lines).chain(images).collect()
     }
 }
 

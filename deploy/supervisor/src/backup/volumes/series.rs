@@ -37,7 +37,7 @@ impl Series {
         Ok(Series::derive(&secret, &Cluster::demand(layout)?.node_names()[0], kind, passphrase))
     }
 
-    fn derive(secret: &str, server: &str, kind: &str, passphrase: Option<&str>) -> Series {
+    pub(super) fn derive(secret: &str, server: &str, kind: &str, passphrase: Option<&str>) -> Series {
         let key = |bytes: &[u8]| hmac::Key::new(hmac::HMAC_SHA512, bytes);
         // Restic trims what it reads from a password file.
         let password = passphrase.map(str::trim).filter(|trimmed| !trimmed.is_empty()).unwrap_or(secret).to_owned();
@@ -49,6 +49,11 @@ impl Series {
     /// The volume's name keeps a later claim of the same name, perhaps another team's, out of the repository.
     pub fn repository(&self, namespace: &str, claim: &str, volume: &str) -> String {
         format!("{}/{namespace}_{claim:.100}_{volume}", self.path)
+    }
+
+    /// The directory of its pushed images. It is not among the repositories, where an earlier release would prune it.
+    pub fn images(&self) -> String {
+        self.path.replacen('/', "/images-", 1)
     }
 
     pub fn key(&self, repository: &str) -> Key {

@@ -58,7 +58,7 @@ pub async fn count_left_out(layout: &Layout) -> Contents {
         Ok(choice) => sentences(choice, "this is a backup without --volumes"),
         Err(_) => vec!["The data of all volumes is left out.".to_owned()],
     };
-    Contents { records: Vec::new(), left_out }
+    Contents { left_out, ..Contents::default() }
 }
 
 struct Taking<'a> {
@@ -93,6 +93,7 @@ pub async fn take(
     let nodes = futures::stream::iter(by_node).map(|(node, records)| taking.of_node(node, records));
     let mut records = nodes.buffer_unordered(PARALLEL_NODES).concat().await;
     records.sort_by_key(Record::title);
+    let images = super::pushed::take(layout, objects, series, tag).await?;
 
     let mut after = choose(&taking.client, API_TIMEOUT).await?;
     // A claim that was deleted meanwhile does not make the backup partial.
@@ -100,7 +101,7 @@ pub async fn take(
     records.retain(|record| record.flaws().is_empty() || still_wanted.contains(&record.volume.metadata.name));
     let recorded: HashSet<_> = records.iter().map(|record| &record.volume.metadata.name).collect();
     after.wanted.retain(|(volume, _)| !recorded.contains(&volume.metadata.name));
-    Ok(Contents { records, left_out: sentences(after, "they were created during the backup") })
+    Ok(Contents { records, images, left_out: sentences(after, "they were created during the backup") })
 }
 
 impl Taking<'_> {
