@@ -38,7 +38,7 @@ make_disk() (
     printf '%s\n' '[Unit]' {Requires,After}=dbus.socket Before=keelson.service \
         '[Service]' BusName=org.freedesktop.login1 ExecStart=/lib/systemd/systemd-logind >systemd-logind.service
     # It stops the units and no more: the test cuts the power.
-    printf '%s\n' '[Unit]' DefaultDependencies=no {Requires,After}=shutdown.target >poweroff.target
+    printf '%s\n' '[Unit]' DefaultDependencies=no {Requires,After}=shutdown.target | tee reboot.target >poweroff.target
 )
 
 power_on() {

@@ -59,6 +59,7 @@ pub(super) enum Keelson {
     Trace,
     Spans,
     Servers,
+    Machines,
     History(History),
     Images(Operation),
 }
@@ -135,6 +136,7 @@ static ROUTES: &[Route] = {
         route(Get, Is("/keelson/v1/trace"), Handler::Keelson(Keelson::Trace), SEARCH),
         route(Get, Is("/keelson/v1/trace/spans"), Handler::Keelson(Keelson::Spans), LARGE),
         route(Get, Is("/keelson/v1/servers"), Handler::Keelson(Keelson::Servers), LIGHT),
+        route(Get, Is("/keelson/v1/machines"), Handler::Keelson(Keelson::Machines), LARGE),
         route(Get, Is("/keelson/v1/history"), history(History::Changes), SEARCH),
         route(Get, Is("/keelson/v1/history/moment"), history(History::Moment), SEARCH),
         route(Get, Is("/keelson/v1/history/object"), history(History::Object), SEARCH),

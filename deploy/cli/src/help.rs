@@ -12,9 +12,9 @@ const GROUPS: [(&str, &[(&str, &str)]); 7] = [
             ("up", "Create or start the cluster, and apply its configuration"),
             ("down", "Stop the cluster, and keep its data"),
             ("status", "Show processes, store members and nodes"),
-            ("config", "Show the settings in force"),
+            ("config", "Show the settings in force, or change those of all machines"),
             ("restart", "Restart one component"),
-            ("upgrade", "Switch to the installed binaries, or back"),
+            ("upgrade", "Upgrade this machine or the cluster, or go back"),
         ],
     ),
     (
@@ -22,7 +22,7 @@ const GROUPS: [(&str, &[(&str, &str)]); 7] = [
         &[
             ("token", "Create and revoke the tokens with which machines join"),
             ("join", "Join this machine to a cluster"),
-            ("node", "Drain a node, or remove it"),
+            ("node", "Drain, reboot or remove a node"),
         ],
     ),
     (
@@ -30,7 +30,7 @@ const GROUPS: [(&str, &[(&str, &str)]); 7] = [
         &[
             ("why", "Name the cause of a failure, and what to do"),
             ("plan", "Foresee what a drain, a deletion or an apply would do"),
-            ("logs", "Print the logs of this machine's components"),
+            ("logs", "Print the logs of a machine's components"),
             ("doctor", "Check whether this machine can run a node"),
             ("network", "Show which workloads talk to each other"),
             ("trace", "Show an object's way through the cluster as a timeline"),

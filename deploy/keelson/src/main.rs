@@ -8,6 +8,7 @@ mod check;
 mod config;
 mod doctor;
 mod down;
+mod fleet;
 mod host;
 mod images;
 mod join;
@@ -33,6 +34,9 @@ use keelson_supervisor::cluster::{Cluster, Layout};
 use keelson_supervisor::{daemon, duplicate, machine};
 
 use certs::kubeconfig;
+use fleet::commands::{ConfigAction, UpgradeOptions};
+use fleet::protocol::Inspection;
+use fleet::query::{Elsewhere, Selection};
 use host::logs;
 use join::token;
 use remote::Target;
@@ -64,7 +68,7 @@ enum Action {
     Token(With<Root, Nested<token::TokenAction>>),
     /// Join this machine to an existing cluster as a worker, a server or a witness; one that has been in it keeps its volumes
     Join(With<Root, join::Options>),
-    /// Drain a node, or remove a node or a witness from the cluster
+    /// Drain or reboot a node, or remove a node or a witness from the cluster
     Node(With<Root, Nested<node::Action>>),
     /// Show processes, store members, API servers and nodes. Exits with an error if something is wrong
     Status {
@@ -73,9 +77,18 @@ enum Action {
         /// Output format
         #[arg(short, long, value_enum, default_value_t)]
         output: Format,
+        #[command(flatten)]
+        elsewhere: Elsewhere,
     },
-    /// Print the logs of this machine's components
-    Logs(With<Root, logs::Options>),
+    /// Print the logs of a machine's components
+    Logs {
+        #[command(flatten)]
+        location: Root,
+        #[command(flatten)]
+        options: logs::Options,
+        #[command(flatten)]
+        elsewhere: Elsewhere,
+    },
     /// Restart a component and wait until it is ready. Pods keep running
     Restart {
         #[command(flatten)]
@@ -83,10 +96,20 @@ enum Action {
         /// A process as `keelson status` names it, or all of a kind, such as nodeagent
         component: String,
     },
-    /// Show the settings that are in force, and where each comes from
-    Config(Root),
+    /// Show the settings that are in force, and where each comes from; or change those that all machines share
+    Config {
+        #[command(flatten)]
+        location: Root,
+        #[command(subcommand)]
+        action: Option<ConfigAction>,
+    },
     /// Check whether this machine can run a node: cgroups, kernel modules, containerd, ports, disk, clock, address ranges and firewalls
-    Doctor(Root),
+    Doctor {
+        #[command(flatten)]
+        location: Root,
+        #[command(flatten)]
+        elsewhere: Elsewhere,
+    },
     /// Evaluate this machine and its cluster against the CIS Kubernetes Benchmark
     Check(With<Root, check::Options>),
     Why(With<Target, why::Options>),
@@ -98,6 +121,8 @@ enum Action {
         target: Target,
         /// The archive, which must not exist yet [default: keelson-support-TIME.tar.gz]
         file: Option<PathBuf>,
+        #[command(flatten)]
+        selection: Selection,
     },
     Trace(With<Target, trace::Options>),
     History(With<Target, history::Options>),
@@ -128,7 +153,7 @@ enum Action {
     Restore(With<Root, backup::RestoreOptions>),
     /// Push images to the cluster, or load them on this machine, so that nodes need no registry
     Images(With<Target, Nested<images::Action>>),
-    /// Restart this machine's components with the installed binaries, one at a time. Pods keep running
+    /// Restart this machine's components with the installed binaries, one at a time, or upgrade the whole cluster. Pods keep running
     Upgrade {
         #[command(flatten)]
         location: Root,
@@ -138,7 +163,12 @@ enum Action {
         /// Directory of the component binaries [default: the directory of keelson]
         #[arg(long, value_name = "DIR", conflicts_with = "back")]
         binaries: Option<PathBuf>,
+        #[command(flatten)]
+        all: UpgradeOptions,
     },
+    /// What the supervisor runs for rollouts, and for queries from other machines
+    #[command(hide = true)]
+    Fleet(With<Root, Nested<Internal>>),
     /// What the systemd unit runs
     #[command(hide = true)]
     Boot(Root),
@@ -163,6 +193,14 @@ enum Action {
     /// Run the supervisor in the foreground (`up` starts it in the background)
     #[command(hide = true)]
     Supervise(Root),
+}
+
+#[derive(Subcommand)]
+enum Internal {
+    #[command(flatten)]
+    Fleet(fleet::Action),
+    Support,
+    Uncordon,
 }
 
 fn main() -> ExitCode {
@@ -193,16 +231,30 @@ async fn act(action: Action) -> Result<()> {
             doctor::preflight(&layout, options.witness)?;
             join::join(&layout, options).await
         }
-        Action::Status { location, output } => status::status(&layout(location)?, output).await,
-        Action::Logs(it) => logs::logs(&layout(it.cluster)?, &it.options).await,
+        Action::Status { location, output, elsewhere } if elsewhere.selection.is_given() => {
+            elsewhere.status(layout(location)?, output).await
+        }
+        Action::Status { location, output, .. } => status::status(&layout(location)?, output).await,
+        Action::Logs { location, options, elsewhere } if elsewhere.selection.is_given() => {
+            let inspection = Inspection::Logs { component: options.component, tail: options.tail };
+            elsewhere.show(layout(location)?, inspection).await
+        }
+        Action::Logs { location, options, .. } => logs::logs(&layout(location)?, &options).await,
         Action::Restart { location, component } => restart::restart(&layout(location)?, &component).await,
-        Action::Config(location) => config::show(&layout(location)?),
-        Action::Doctor(location) => doctor::doctor(&layout(location)?, &machine::binaries(None)?).await,
+        Action::Config { location, action: None } => config::show(&layout(location)?),
+        Action::Config { location, action: Some(action) } => {
+            let layout = layout(location)?;
+            fleet::commands::configure(&layout, &node::demand_server(&layout)?, action).await
+        }
+        Action::Doctor { location, elsewhere } if elsewhere.selection.is_given() => {
+            elsewhere.show(layout(location)?, Inspection::Doctor).await
+        }
+        Action::Doctor { location, .. } => doctor::doctor(&layout(location)?, &machine::binaries(None)?).await,
         Action::Check(it) => check::check(&layout(it.cluster)?, &it.options).await,
         Action::Why(it) => remote::why(&it.cluster, &it.options).await,
         Action::Plan(it) => plan::plan(&it.cluster.remote(), it.options.action).await,
         Action::Network(it) => network::network(&it.cluster.remote(), it.options.action).await,
-        Action::Support { target, file } => remote::support(&target, file).await,
+        Action::Support { target, file, selection } => remote::support(&target, &selection, file).await,
         Action::Trace(it) => remote::trace_here(&it.cluster, &it.options.object).await,
         Action::History(it) => history::history(&it.cluster.remote(), &it.options).await,
         Action::At(it) => history::at(&it.cluster.remote(), &it.options).await,
@@ -231,11 +283,20 @@ async fn act(action: Action) -> Result<()> {
         Action::Images(it) => {
             images::act(it.cluster.layout(), &it.cluster.given, &it.cluster.remote(), &it.options.action).await
         }
-        Action::Upgrade { location, back, binaries } => {
+        Action::Upgrade { location, back, all, .. } if all.cluster => {
+            let layout = layout(location)?;
+            fleet::commands::upgrade(&layout, &node::demand_server(&layout)?, &all, back).await
+        }
+        Action::Upgrade { location, back, binaries, .. } => {
             let layout = layout(location)?;
             upgrade::turn(&layout, back).await?;
             up::up(&layout, up::Options::of_binaries(binaries)).await
         }
+        Action::Fleet(it) => match it.options.action {
+            Internal::Fleet(action) => fleet::act(&layout(it.cluster)?, action).await,
+            Internal::Support => remote::print_machine_entries(layout(it.cluster)?).await,
+            Internal::Uncordon => node::reboot::uncordon_after_boot(&layout(it.cluster)?).await,
+        },
         Action::Boot(location) => service::boot(&layout(location)?).await,
         Action::AfterStop(location) => service::after_stop(&layout(location)?).await,
         Action::Version => output::show(&Command::command().render_version()),

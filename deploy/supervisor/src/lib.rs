@@ -12,6 +12,7 @@ pub mod cluster;
 pub mod daemon;
 pub mod duplicate;
 pub mod files;
+pub mod fleet;
 pub mod hangs;
 pub mod incarnation;
 pub mod join;

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use super::{Machine, Result, program, run, scratch_directory};
 
-const PROGRAMS: [&str; 9] = [
+pub(crate) const PROGRAMS: [&str; 9] = [
     "keelson",
     "raftstore",
     "apiserver",

@@ -40,6 +40,7 @@ pub(crate) use http::exchange;
 pub use images::{Image, busybox, csi_driver, device_driver, digest, nginx, peer, redis, self_checking};
 pub(crate) use images::{postgres, with_flock};
 pub use installed::Installed;
+pub(crate) use installed::PROGRAMS;
 pub use json_server::JsonServer;
 pub use kubectl::Kubectl;
 pub use load::{Attempt, Load};

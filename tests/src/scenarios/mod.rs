@@ -42,6 +42,7 @@ mod pods;
 mod policies;
 mod readme;
 mod rented_machines;
+mod rollouts;
 mod saved_ruleset;
 mod scraping;
 mod servers;
@@ -111,6 +112,7 @@ pub fn all() -> Vec<Scenario<World>> {
     scenarios.push(acme::SCENARIO);
     scenarios.extend(joining::SCENARIOS);
     scenarios.extend(servers::SCENARIOS);
+    scenarios.extend(rollouts::SCENARIOS);
     scenarios.extend(incarnations::SCENARIOS);
     scenarios.extend(store_power::SCENARIOS);
     scenarios.extend(tutorial::SCENARIOS);
@@ -128,7 +130,7 @@ pub fn long() -> Vec<Scenario<World>> {
         .chain(liveness::LONG)
         .chain(hangs::LONG)
         .chain(incarnations::LONG)
-        .chain([exclusive_cpus::LONG, paths::LONG, store_power::LONG, tenfold::LONG])
+        .chain([exclusive_cpus::LONG, paths::LONG, rollouts::LONG, store_power::LONG, tenfold::LONG])
         .chain(disks::LONG)
         .chain([custom_names::LONG, rented_machines::LONG, service_cidrs::LONG])
         .collect()

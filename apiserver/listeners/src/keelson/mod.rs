@@ -3,6 +3,7 @@
 
 mod control_plane;
 mod history;
+mod machines;
 pub(crate) mod past;
 
 use std::sync::Arc;
@@ -49,6 +50,7 @@ pub(super) async fn respond(
             let media_type = if operation == Operation::Read { "application/octet-stream" } else { "application/json" };
             Ok(ok().content_type(media_type).bytes(images::respond(operation, &caller, &parameters, body).await?))
         }
+        Keelson::Machines => json(&machines::query(&caller, &parameters).await?),
         Keelson::Servers => json(&crate::keelson::control_plane::describe(&caller).await?),
     }
 }

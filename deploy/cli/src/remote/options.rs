@@ -1,6 +1,6 @@
 //! The flags that all commands share which work from a kubeconfig, and which files they come to.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 
@@ -36,6 +36,14 @@ pub struct Options {
 }
 
 impl Options {
+    /// Whether the user has chosen a kubeconfig, so that a cluster on this machine is not meant.
+    pub fn names_a_cluster(&self) -> bool {
+        // `kubectl keelson` speaks with the cluster that kubectl does.
+        let is_plugin =
+            std::env::args_os().next().is_some_and(|binary| Path::new(&binary).ends_with("kubectl-keelson"));
+        is_plugin || self.kubeconfig.is_some() || self.context.is_some() || variable("KUBECONFIG").is_some()
+    }
+
     /// The files to merge; the first has precedence.
     pub fn kubeconfigs(&self) -> Result<Vec<PathBuf>> {
         if let Some(file) = &self.kubeconfig {

@@ -41,7 +41,9 @@ pub const COMPONENTS: [&str; 7] =
 /// Keys that are flags of the node agent. They describe the machine, so they may also stand beside `node-ip`.
 const OF_AGENT: [&str; 3] = ["cloud-provider", "node-external-ip", "provider-id"];
 const MAPPINGS: [&str; 4] = ["node-labels", "proxy", "registry-mirrors", "runtimes"];
-const OTHERS: [&str; 3] = ["insecure-registries", "node-taints", "token"];
+const OTHERS: [&str; 4] = ["insecure-registries", "node-taints", "opt-out", "token"];
+/// The name of the configuration file in the shared settings.
+pub const SHARED_FILE: &str = "config.yaml";
 const PROXY: [&str; 3] = ["http", "https", "no-proxy"];
 const RUNTIME: [&str; 5] = ["binary", "config", "pod-annotations", "runsc-flags", "shim"];
 /// The endings of the flags whose values keep the spaces around their commas.
@@ -112,8 +114,22 @@ pub struct Config {
 }
 
 impl Config {
-    /// Reads the file that is given, or else the one that the cluster was last given, or else the default one.
+    /// Reads the cluster's shared file, and then the machine's own.
     pub fn load(layout: &Layout, given: Option<&Path>, cluster: Option<&Cluster>) -> Result<Self> {
+        let (mut config, shared) = (Self::default(), layout.shared_settings().join(SHARED_FILE));
+        if files::exists(&layout.shared_settings())? {
+            config.add(&shared, &files::text(&shared)?)?;
+        }
+        config.with_own_files(layout, given, cluster)
+    }
+
+    /// Adds the file that is given, or else the one that the cluster was last given, or else the default one.
+    pub(super) fn with_own_files(
+        self,
+        layout: &Layout,
+        given: Option<&Path>,
+        cluster: Option<&Cluster>,
+    ) -> Result<Self> {
         let default = layout.config_file();
         let given =
             given.map(|file| std::path::absolute(file).map_err(|error| Error::file("use", file, error))).transpose()?;
@@ -125,7 +141,7 @@ impl Config {
         let main = named.clone().unwrap_or_else(|| layout.main_config_file());
         let mut paths = files::entries(&named.as_ref().unwrap_or(&default).with_added_extension("d"));
         paths.retain(|path| manifests::is_yaml(path));
-        let mut config = Self { named, entries: Vec::new() };
+        let mut config = Self { named, ..self };
         for path in [main].into_iter().filter(|main| main.exists()).chain(paths) {
             config.add(&path, &files::text(&path)?)?;
         }

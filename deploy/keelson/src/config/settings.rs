@@ -102,6 +102,13 @@ impl ComponentFlags {
     }
 }
 
+/// Stores what the files say now, such that a start which fails does not return to the earlier settings.
+pub fn store_without_fallback(layout: &Layout, cluster: &mut Cluster) -> Result<()> {
+    ComponentFlags::default().give(cluster, layout, &machine::facts())?;
+    cluster.last_good = None;
+    cluster.save(layout)
+}
+
 fn note(layout: &Layout) -> PathBuf {
     layout.configuration().join("configured-flags.json")
 }
@@ -246,14 +253,18 @@ fn input(flag: &str) -> Option<&Path> {
     (ENDINGS.iter().any(|ending| name.ends_with(ending)) && !value.is_empty()).then(|| Path::new(value))
 }
 
+pub(super) fn is_relative_path(flag: &str) -> bool {
+    let Some((name, value)) = flag.split_once('=') else { return false };
+    let is_path = input(flag).is_some() || ["-dir", "-path", "-conf"].iter().any(|ending| name.ends_with(ending));
+    is_path && !matches!(value, "" | "-") && !value.starts_with('/') && !value.contains(',')
+}
+
 /// The components run in `/`, where a relative path would not mean what the user meant.
 fn with_absolute_path(flag: &str, base: &Path) -> String {
-    let Some((name, value)) = flag.split_once('=') else { return flag.to_owned() };
-    let is_path = input(flag).is_some() || ["-dir", "-path", "-conf"].iter().any(|ending| name.ends_with(ending));
-    let is_relative = is_path && !matches!(value, "" | "-") && !value.starts_with('/') && !value.contains(',');
+    let Some((name, value)) = flag.split_once('=').filter(|_| is_relative_path(flag)) else { return flag.to_owned() };
     // One that is found from the root has always worked.
     match std::path::absolute(base.join(value)) {
-        Ok(path) if is_relative && (path.exists() || !Path::new("/").join(value).exists()) => {
+        Ok(path) if path.exists() || !Path::new("/").join(value).exists() => {
             format!("{name}={}", path.display())
         }
         _ => flag.to_owned(),

@@ -1,13 +1,17 @@
 //! `keelson config`: the settings that are in force, and where each comes from.
 
+use std::collections::BTreeMap;
+
 use clap::ValueEnum;
 use keelson_cli::{Result, output};
 use keelson_formats::family::Family;
 use keelson_supervisor::cluster::networking::DEFAULT_NODE_PORTS;
 use keelson_supervisor::cluster::{Cluster, Layout, Network, Networking, Part, PerFamily};
 use keelson_supervisor::machine;
+use sha2::{Digest, Sha256};
 
 use super::file::{COMPONENTS, Config, Entry};
+use super::shared::OF_ONE_MACHINE;
 use super::spelling;
 
 /// Key, value in force, and the origin if the file does not say it.
@@ -41,6 +45,7 @@ pub fn show(layout: &Layout) -> Result<()> {
     for (key, value, entry) in pending {
         let state = match rows.iter().find(|(own, ..)| *own == key) {
             Some((.., "--flag")) => "overridden by --flag",
+            _ if key == "opt-out" => "read at each request of the servers",
             _ if ["server", "token", "witness", "allow-overlap"].contains(&key.as_str()) => {
                 "used when the machine is set up"
             }
@@ -60,6 +65,24 @@ pub fn show(layout: &Layout) -> Result<()> {
         lines.push(line(&key, &value, &format!("{} ({state})", entry.origin())));
     }
     output::lines(lines)
+}
+
+/// A digest of each setting in force, by its key.
+pub type Fingerprints = BTreeMap<String, String>;
+
+/// Covers the settings that machines usually have in common. A file counts by its content.
+pub fn fingerprints(cluster: &Cluster) -> Fingerprints {
+    let mut digests = BTreeMap::<String, Sha256>::new();
+    for (key, value, _) in in_force(cluster) {
+        let (section, name) = key.split_once('.').unwrap_or((&key, ""));
+        let is_common =
+            COMPONENTS.contains(&section) || ["proxy", "disable", "service-node-port-range"].contains(&section);
+        if is_common && !OF_ONE_MACHINE.contains(&name) && name != "register-with-taints" {
+            let content = cluster.settings.as_ref().and_then(|it| it.digests.get(&format!("--{name}={value}")));
+            digests.entry(key).or_default().update(format!("{}\n", content.unwrap_or(&value)));
+        }
+    }
+    digests.into_iter().map(|(key, digest)| (key, hex::encode(&digest.finalize()[..8]))).collect()
 }
 
 fn is_same_boolean(configured: &str, in_force: &str) -> bool {

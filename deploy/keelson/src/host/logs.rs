@@ -21,15 +21,15 @@ const POLL: Duration = Duration::from_millis(200);
 #[group(id = "logs")]
 pub struct Options {
     /// A process as `keelson status` names it, all of a kind such as nodeagent, supervisor, or audit [default: all but audit]
-    component: Option<String>,
+    pub component: Option<String>,
 
     /// Keep printing new lines
-    #[arg(short, long)]
+    #[arg(short, long, conflicts_with = "machines")]
     follow: bool,
 
     /// Lines to print of each log
     #[arg(short = 'n', long, value_name = "N", default_value_t = 100)]
-    tail: usize,
+    pub tail: usize,
 }
 
 /// A log, and how far it has been read.

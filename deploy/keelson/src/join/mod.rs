@@ -20,7 +20,7 @@ use keelson_supervisor::{daemon, duplicate, files, incarnation, keys, machine};
 
 use crate::config::{self, ComponentFlags};
 use crate::host::slot;
-use crate::{store, up, upgrade};
+use crate::{fleet, store, up, upgrade};
 use admission::{Asked, Failure, ask};
 use returning::{Former, Return};
 
@@ -122,7 +122,7 @@ pub async fn join(layout: &Layout, options: Options) -> Result<()> {
     Mark::Joining.clear(layout)?;
     drop(reserved);
     if cluster.is_server() {
-        become_server(layout, &cluster, &facts, &mut Progress::new(up::SERVER_STEPS)).await?;
+        become_server(layout, &mut cluster, &facts, &mut Progress::new(up::SERVER_STEPS)).await?;
     } else if cluster.is_witness {
         up::witness::start(layout, &cluster, &mut Progress::new(up::witness::STEPS)).await?;
     } else {
@@ -196,11 +196,12 @@ fn take_settings(cluster: &mut Cluster, node: String, Asked { address, welcome, 
     cluster.joined = Some(Joined { node, api: welcome.api, members });
 }
 
-async fn become_server(layout: &Layout, cluster: &Cluster, facts: &Facts, progress: &mut Progress) -> Result<()> {
+async fn become_server(layout: &Layout, cluster: &mut Cluster, facts: &Facts, progress: &mut Progress) -> Result<()> {
     // A rotation waits only for servers with a member of the store, and one may have run since this machine was sent the keys.
     if !records::has_data(layout, cluster) {
         pki::ensure(layout, cluster, &plan::host_addresses(cluster, facts))?;
         keys::follow(layout, cluster).await?;
+        fleet::fetch_settings(layout, cluster).await?;
     }
     up::serve(layout, cluster, facts, progress).await?;
     say!("\nThis machine is the server {} of the cluster.", cluster.node_names().join(", "));

@@ -106,7 +106,16 @@ pub async fn refuse_losses(client: &Client, node: &str) -> Result<()> {
         .hint("move or delete them first, as --move-volumes does for local volumes but not for snapshots, or give them up with --force"))
 }
 
-/// Cordons a node. Without `force`, it fails if the node has pods that no controller would replace.
+/// Without `force`, fails if the node has pods that no controller would replace.
+pub async fn refuse_unmanaged(client: &Client, name: &str, force: bool) -> Result<()> {
+    let unmanaged = unmanaged(client, name).await?;
+    if !unmanaged.is_empty() && !force {
+        let what = format!("nothing was changed, because no controller would replace {}", unmanaged.join(", "));
+        return Err(Error::new(what).hint("delete them first, or give them up with --force"));
+    }
+    Ok(())
+}
+
 async fn cordon(client: &Client, name: &str, force: bool) -> Result<()> {
     let nodes = client.all::<Node>();
     if nodes.find(name).await.map_err(|error| Error::tried("read the node", error))?.is_none() {
@@ -114,11 +123,7 @@ async fn cordon(client: &Client, name: &str, force: bool) -> Result<()> {
             Error::new(format!("the cluster has no node {name}")).hint("`kubectl get nodes` shows those that it has")
         );
     }
-    let unmanaged = unmanaged(client, name).await?;
-    if !unmanaged.is_empty() && !force {
-        let what = format!("nothing was changed, because no controller would replace {}", unmanaged.join(", "));
-        return Err(Error::new(what).hint("delete them first, or give them up with --force"));
-    }
+    refuse_unmanaged(client, name, force).await?;
     let cordon = Patch::Merge(json!({ "spec": { "unschedulable": true } }));
     nodes.patch(name, &cordon).await.map_err(|error| Error::tried("cordon the node", error))?;
     say!("{name} is cordoned.");

@@ -4,6 +4,7 @@
 
 mod drain;
 mod quorum;
+pub mod reboot;
 mod witness;
 
 use std::net::SocketAddr;
@@ -36,6 +37,8 @@ const PAUSE: Duration = Duration::from_millis(250);
 pub enum Action {
     /// Cordon a node, move its local volumes and evict its pods. A Deployment's pod goes only when its replacement is Ready. Type it on a server
     Drain(drain::Options),
+    /// Drain, reboot and uncordon machines, one at a time. Volumes stay where they are. Type it on a server
+    Reboot(reboot::Options),
     /// Drain a node, stop its machine, revoke its certificates, and delete its member of the store and its Node. Type it on a server that stays
     Remove(Removal),
 }
@@ -67,6 +70,7 @@ pub async fn act(layout: &Layout, action: Action) -> Result<()> {
     let cluster = demand_server(layout)?;
     match action {
         Action::Drain(options) => drain::command(&api::client(layout)?, &options).await,
+        Action::Reboot(options) => reboot::command(layout, &cluster, &options).await,
         Action::Remove(removal) => remove(layout, &cluster, removal).await,
     }
 }

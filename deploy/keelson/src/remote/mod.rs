@@ -19,7 +19,7 @@ use crate::host::integrity;
 use crate::status::damaged_store;
 use crate::status::standing::refuse_stopped;
 
-pub use support::support;
+pub use support::{print_machine_entries, support};
 pub use target::Target;
 pub use trace::trace_here;
 

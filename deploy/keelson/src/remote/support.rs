@@ -4,7 +4,6 @@
 //! directory, no Secret or ConfigMap, no pod's spec and no pod's log is read. All text is scrubbed besides, since flags and logs are
 //! free text.
 
-use std::ffi::OsString;
 use std::io::{Read, Seek, SeekFrom};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
@@ -14,16 +13,20 @@ use std::time::Duration;
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use futures::StreamExt;
 use keelson_cli::explain::why;
 use keelson_cli::remote::{self, Remote};
 use keelson_cli::{Error, Format, Result, in_time, output};
-use keelson_supervisor::files;
+use keelson_supervisor::cluster::Layout;
+use keelson_supervisor::{files, fleet};
 use regex::Regex;
 use reqwest::Method;
 use reqwest::header::{ACCEPT, HeaderMap, HeaderValue};
 use serde_json::{Value, json};
 
 use super::Target;
+use crate::fleet::protocol::Inspection;
+use crate::fleet::query::{Route, Selection};
 
 /// Of each log, from its end.
 const LOG_BYTES: u64 = 2 << 20;
@@ -37,7 +40,7 @@ const PAGES: [(&str, &str); 3] = [
 
 type Entries = Vec<(String, String)>;
 
-pub async fn support(target: &Target, file: Option<PathBuf>) -> Result<()> {
+pub async fn support(target: &Target, selection: &Selection, file: Option<PathBuf>) -> Result<()> {
     let name = format!("keelson-support-{}", jiff::Timestamp::now().strftime("%Y%m%dT%H%M%SZ"));
     let file = file.unwrap_or_else(|| format!("{name}.tar.gz").into());
     let system =
@@ -49,7 +52,11 @@ pub async fn support(target: &Target, file: Option<PathBuf>) -> Result<()> {
         Ok(more) => entries.extend(more),
         Err(error) => left_out.push(format!("what the API server knows: {error}")),
     }
-    match of_machine(target).await {
+    let of_machines = match selection.is_given() {
+        true => of_selected(target, selection, &mut left_out).await,
+        false => of_machine(target.layout()).await,
+    };
+    match of_machines {
         Ok(more) => entries.extend(more),
         Err(error) => left_out.push(format!("status, configuration and logs: {error}")),
     }
@@ -67,12 +74,9 @@ pub async fn support(target: &Target, file: Option<PathBuf>) -> Result<()> {
     output::lines(left_out.iter().map(|what| format!("Left out: {what}")).chain([written]))
 }
 
-/// What this binary prints with these arguments, whether it fails or not: a report is wanted when things fail.
-async fn own_output(arguments: Vec<OsString>) -> String {
-    let running = async {
-        let mut command = tokio::process::Command::new(std::env::current_exe()?);
-        command.args(&arguments).stdin(Stdio::null()).kill_on_drop(true).output().await
-    };
+/// What this binary prints for a subcommand, whether it fails or not: a report is wanted when things fail.
+async fn own_output(layout: &Layout, subcommand: &str) -> String {
+    let running = fleet::keelson(layout, &[subcommand]).stdin(Stdio::null()).kill_on_drop(true).output();
     match in_time("run it", TIMEOUT, running).await {
         Ok(output) => String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned(),
         Err(error) => error.to_string(),
@@ -103,12 +107,34 @@ async fn of_cluster(options: &remote::Options) -> Result<Entries> {
     Ok(entries)
 }
 
-async fn of_machine(target: &Target) -> Result<Entries> {
-    let layout = target.layout().filter(|layout| layout.cluster_file().exists() && nix::unistd::geteuid().is_root());
-    let layout = layout.ok_or_else(|| Error::new("they need root on a machine of the cluster"))?;
+async fn of_selected(target: &Target, selection: &Selection, left_out: &mut Vec<String>) -> Result<Entries> {
+    let route = Route::new(target.machine(), &target.remote()).await?;
+    let (mut responses, mut entries) = (route.inspect(selection, Inspection::Support).await?, Entries::new());
+    while let Some((machine, response)) = responses.next().await {
+        match response.and_then(|it| serde_json::from_str::<Entries>(&it.stdout).map_err(|_| Error::new(it.stderr))) {
+            // The names are that machine's, and must not lead out of its directory.
+            Ok(own) => {
+                entries.extend(own.into_iter().filter(|(name, _)| !name.contains("..")).filter_map(|(name, text)| {
+                    Some((format!("machines/{machine}/{}", name.strip_prefix("machine/")?), text))
+                }))
+            }
+            Err(error) => left_out.push(format!("the machine {machine}: {error}")),
+        }
+    }
+    Ok(entries)
+}
+
+/// Prints this machine's part of an archive that is made elsewhere.
+pub async fn print_machine_entries(layout: Layout) -> Result<()> {
+    output::json(&of_machine(Some(layout)).await?)
+}
+
+async fn of_machine(layout: Option<Layout>) -> Result<Entries> {
+    let layout = layout.filter(|layout| layout.cluster_file().exists() && nix::unistd::geteuid().is_root());
+    let layout = layout.ok_or_else(|| Error::new("they need root on a machine of the cluster, or --cluster"))?;
     let mut entries = Entries::new();
     for command in COMMANDS {
-        let printed = own_output(vec![command.into(), "--root".into(), layout.root().into()]).await;
+        let printed = own_output(&layout, command).await;
         entries.push((format!("machine/{command}.txt"), printed));
     }
     for name in

@@ -1,6 +1,6 @@
 //! Which cluster a command with a kubeconfig means. For root, that is by default the one on this machine.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use clap::Args;
 use keelson_cli::remote::{Options, variable};
@@ -26,13 +26,8 @@ impl Target {
     /// The cluster on this machine, if that is the one which is meant and its files can be read.
     pub fn machine(&self) -> Option<Layout> {
         let layout = self.layout()?;
-        // `kubectl keelson` speaks with the cluster that kubectl does.
-        let is_plugin =
-            std::env::args_os().next().is_some_and(|binary| Path::new(&binary).ends_with("kubectl-keelson"));
-        let names_other =
-            self.given.kubeconfig.is_some() || self.given.context.is_some() || variable("KUBECONFIG").is_some();
         let is_readable = std::fs::File::open(layout.pki_file("ca", "crt")).is_ok() && nix::unistd::geteuid().is_root();
-        Some(layout).filter(|_| self.root.is_some() || is_readable && !is_plugin && !names_other)
+        Some(layout).filter(|_| self.root.is_some() || is_readable && !self.given.names_a_cluster())
     }
 
     /// The flags, with the administrator's kubeconfig where this machine's cluster is meant.

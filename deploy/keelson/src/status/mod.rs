@@ -17,7 +17,7 @@ use keelson_supervisor::{api, hangs, machine, manifests};
 use serde::Serialize;
 
 use crate::host::{health, integrity, logs};
-use crate::{doctor, images, store};
+use crate::{doctor, fleet, images, store};
 use standing::Standing;
 
 #[derive(Default, Serialize)]
@@ -113,12 +113,14 @@ pub async fn status(layout: &Layout, format: Format) -> Result<()> {
     status.notes.extend(records::notes(layout, &cluster));
     let specs = plan::processes(&cluster, layout, &machine::facts());
     let probes = futures::future::join_all(specs.iter().map(|spec| health::probe(layout, spec)));
-    let (probes, members, servers, is_silent) = tokio::join!(
+    let (probes, members, servers, is_silent, differences) = tokio::join!(
         probes,
         members(layout, &cluster),
         api::nodes_by_server(layout, &cluster),
-        hangs::is_supervisor_silent(layout)
+        hangs::is_supervisor_silent(layout),
+        fleet::overview::notes(layout, &cluster)
     );
+    status.notes.extend(differences);
     if is_silent {
         status.problems.push("the supervisor does not respond; `keelson up` replaces it".to_owned());
     }

@@ -32,6 +32,11 @@ pub fn backup(layout: &Layout) -> PathBuf {
     previous(layout, BACKUP)
 }
 
+/// Returns the link to a binary with which the machine last came up well. It may not exist.
+pub fn last_good(layout: &Layout, name: &str) -> PathBuf {
+    path_of(layout, "current").join(name)
+}
+
 /// Those that are to run, by their names.
 fn to_run(cluster: &Cluster) -> Vec<(&'static str, PathBuf)> {
     let components = COMPONENTS.into_iter().chain([gateway::NAME]).map(|name| (name, binary(&cluster.binaries, name)));
@@ -40,7 +45,7 @@ fn to_run(cluster: &Cluster) -> Vec<(&'static str, PathBuf)> {
 }
 
 /// Of all that is stored here. A version raises one with its first write that an older one could not read.
-fn formats(layout: &Layout, cluster: &Cluster) -> String {
+pub fn formats(layout: &Layout, cluster: &Cluster) -> String {
     let of =
         |file: &Path| serde_json::from_slice::<serde_json::Value>(&std::fs::read(file).ok()?).ok()?["format"].as_u64();
     let store = cluster.member_names().iter().filter_map(|name| of(&layout.store(name).join("member.json"))).max();
@@ -74,7 +79,7 @@ pub async fn keep_old(layout: &Layout, cluster: &Cluster, facts: &Facts) -> Resu
     };
     let (mut old, mut is_changed) = (Vec::new(), false);
     for (name, new) in to_run(cluster) {
-        let link = path_of(layout, "current").join(name);
+        let link = last_good(layout, name);
         let (file, stamp) = match running(name) {
             _ if link.exists() => (link.clone(), files::stamp(&link)),
             Some(record) => (format!("/proc/{}/exe", record.pid).into(), record.binary),
@@ -130,23 +135,28 @@ pub fn go_back(layout: &Layout, cluster: &Cluster) -> Result<()> {
     };
     keelson_files::read_editable(&previous(layout, FORMATS))
         .map_err(|error| Error::file("read", &previous(layout, FORMATS), error))?;
-    let now = formats(layout, cluster);
+    require_formats(layout, cluster, &then)?;
     let needs_keys = keys::load(layout)?.is_in_use() || keys::users_configuration(cluster).is_some();
-    let obstacle = if now != then {
-        Some(format!("the old binaries cannot read what is stored: its formats were {then} and are {now}"))
-    } else if needs_keys && !can_decrypt(&previous(layout, "apiserver")) {
-        Some("the previous binaries cannot decrypt Secrets or use rotated keys, which this cluster has now".to_owned())
-    } else {
-        None
-    };
-    if let Some(obstacle) = obstacle {
-        return Err(Error::new(obstacle).hint(format!(
-            "install the old version and restore {}; what was written since is lost",
-            previous(layout, BACKUP).display()
-        )));
+    if needs_keys && !can_decrypt(&previous(layout, "apiserver")) {
+        let obstacle = "the previous binaries cannot decrypt Secrets or use rotated keys, which this cluster has now";
+        return Err(only_by_restore(layout, obstacle));
     }
     check_flags(layout, cluster)?;
+    check_shared_settings(layout)?;
     [UNDER_WAY, RETURNED].iter().try_for_each(|file| files::write(&previous(layout, file), b"", 0o644))
+}
+
+/// Fails if a stored format has been raised since the formats were `then`.
+pub fn require_formats(layout: &Layout, cluster: &Cluster, then: &str) -> Result<()> {
+    let now = formats(layout, cluster);
+    let obstacle = format!("the old binaries cannot read what is stored: its formats were {then} and are {now}");
+    if now == then { Ok(()) } else { Err(only_by_restore(layout, &obstacle)) }
+}
+
+fn only_by_restore(layout: &Layout, obstacle: &str) -> Error {
+    let backup = backup(layout);
+    Error::new(obstacle)
+        .hint(format!("install the old version and restore {}; what was written since is lost", backup.display()))
 }
 
 /// The previous version checks the user's flags too, but only when the supervisor has already been stopped for it.
@@ -162,6 +172,19 @@ fn check_flags(layout: &Layout, cluster: &Cluster) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// A release that does not read them would serve without their policies, and delete the objects of their manifests.
+fn check_shared_settings(layout: &Layout) -> Result<()> {
+    let shared = layout.shared_settings();
+    let knows_them = || Command::new(previous(layout, "keelson")).args(["config", "apply", "--help"]).output();
+    if !shared.exists() || knows_them().is_ok_and(|output| output.status.success()) {
+        return Ok(());
+    }
+    Err(Error::new("the previous version does not read the cluster's shared settings").hint(format!(
+        "move what {} has into this machine's own configuration and manifests, and remove it",
+        shared.display()
+    )))
 }
 
 /// Encryption at rest and the rotation of keys came with one release.
@@ -190,6 +213,20 @@ mod tests {
             cluster.extra_flags.insert("nodeagent-node-1".to_owned(), vec![flag.to_owned()]);
             assert_eq!(go_back(&layout, &cluster).is_ok(), is_known);
             assert_eq!(returned_to(&layout).is_some(), is_known);
+        }
+        Ok(())
+    }
+
+    #[test]
+    fn shared_settings_stop_a_rollback_to_a_version_that_ignores_them() -> Result<()> {
+        let root = tempfile::tempdir().expect("a directory");
+        let layout = Layout::new(root.path());
+        let cluster = Cluster::new(1, Network::Host, 1, 1, root.path().join("bin"));
+        files::write(&previous(&layout, FORMATS), formats(&layout, &cluster).as_bytes(), 0o644)?;
+        files::directory(&layout.shared_settings(), 0o700)?;
+        for (script, is_allowed) in [("#!/bin/sh\nexit 2", false), ("#!/bin/sh\nexit 0", true)] {
+            files::write(&previous(&layout, "keelson"), script.as_bytes(), 0o755)?;
+            assert_eq!(go_back(&layout, &cluster).is_ok(), is_allowed);
         }
         Ok(())
     }

@@ -18,7 +18,7 @@ use keelson_supervisor::machine::{self, network};
 use keelson_supervisor::plan::gateway;
 use keelson_supervisor::processes::{self, supervisor};
 
-pub use kept::{backup, keep_old, remember, returned_to};
+pub use kept::{backup, formats, keep_old, last_good, remember, require_formats, returned_to};
 pub use rolling::{outdated, roll};
 
 /// After `--back`, an `up` is the old version's business, also at the next start of the machine. Returns if it is not.

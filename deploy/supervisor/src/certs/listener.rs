@@ -1,7 +1,8 @@
 //! Where a worker or a witness learns which CAs count, and gets its next certificate by showing the one that it has.
 //!
 //! One JSON document goes each way, over mutual TLS. Unlike any other listener it admits a worker of an earlier incarnation, which
-//! gets here the certificate of the present one. The port also serves the exchange of statements about incarnations.
+//! gets here the certificate of the present one. The port also serves the exchange of statements about incarnations,
+//! and the calls of other servers.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -18,6 +19,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::{report, revoked};
 use crate::cluster::{Cluster, Layout, Server, servers};
+use crate::fleet::channel;
 use crate::pki::{Authority, Certificate, Subject, witness_admission};
 use crate::store::records;
 use crate::witness::membership::{self, Call};
@@ -112,6 +114,9 @@ pub async fn serve(layout: &Layout, cluster: &Cluster) -> io::Result<()> {
 }
 
 async fn converse(layout: &Layout, cluster: &Cluster, stream: TcpStream) -> io::Result<()> {
+    if channel::is_call(&stream).await? {
+        return channel::accept(layout, cluster, stream).await;
+    }
     if incarnation::is_exchange(&stream).await? {
         return incarnation::respond(layout, stream).await;
     }

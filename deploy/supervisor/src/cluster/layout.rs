@@ -62,6 +62,11 @@ impl Layout {
         if !self.config_file().exists() && other.exists() { other } else { self.config_file() }
     }
 
+    /// This machine's copy of the settings that the cluster shares.
+    pub fn shared_settings(&self) -> PathBuf {
+        self.configuration().join("cluster-settings")
+    }
+
     /// Where the files that flags name are kept under their digests, for the way back from an edit that does not work.
     pub fn last_good(&self) -> PathBuf {
         self.configuration().join("last-good")
@@ -183,6 +188,11 @@ impl Layout {
     /// Where a process tells whether it makes progress. It is not beside the record, because a socket's path must be short.
     pub fn liveness_socket(&self, process: &str) -> PathBuf {
         self.runtime().join(format!("{process}.live"))
+    }
+
+    /// Where the API server passes on queries about machines. It finds this socket beside that of its liveness.
+    pub fn query_socket(&self) -> PathBuf {
+        self.runtime().join("supervisor.query")
     }
 
     /// The `PIDFile=` of the systemd unit.

@@ -28,7 +28,7 @@ use crate::plan::{self, Stage, gateway};
 use crate::processes::supervisor::{self, NAME};
 use crate::processes::{Record, end_gateways};
 use crate::store::room;
-use crate::{files, incarnation, machine, manifests, runtime};
+use crate::{files, fleet, incarnation, machine, manifests, runtime};
 
 pub use boot::boot;
 pub use stopping::{SHORT_GRACE, check_no_container_is_left, end_containers, stop, stop_agents};
@@ -75,7 +75,7 @@ async fn supervise(layout: Layout) -> Result<()> {
             return stop(&layout, &cluster, &facts).await;
         }
         if !cluster.is_trial {
-            running_chores.get_or_insert_with(|| tokio::spawn(chores(layout.clone(), cluster.is_witness)));
+            running_chores.get_or_insert_with(|| tokio::spawn(chores(layout.clone(), cluster.clone())));
         }
         end_gateways(&layout, &cluster, &facts, |node| gateway::runs_on(&cluster, node)).await;
         let (stage, stages) = watch::channel(None::<Stage>);
@@ -140,22 +140,32 @@ async fn show_liveness(layout: Layout) {
 }
 
 /// What does not hang on the plan.
-async fn chores(layout: Layout, is_witness: bool) {
+async fn chores(layout: Layout, cluster: Cluster) {
     let own_log = || async {
         loop {
             next_poll(restarts::LOG_CHECK).await;
             restarts::bound_log(&layout, NAME);
         }
     };
-    if is_witness {
-        tokio::join!(supervised!("disk-space", room::keep(&layout)), supervised!("log-rotation", own_log()));
-        return;
-    }
+    let of_node = async {
+        if !cluster.is_witness {
+            tokio::join!(
+                supervised!("backups", automatic::keep(&layout)),
+                supervised!("containerd-files", runtime::keep(&layout)),
+                supervised!("manifests", manifests::keep(&layout)),
+            );
+        }
+    };
+    let of_server = async {
+        if cluster.is_server() {
+            supervised!("machine-queries", fleet::channel::serve_api_server(&layout)).await;
+        }
+    };
     tokio::join!(
-        supervised!("backups", automatic::keep(&layout)),
+        of_node,
+        of_server,
         supervised!("disk-space", room::keep(&layout)),
-        supervised!("containerd-files", runtime::keep(&layout)),
-        supervised!("manifests", manifests::keep(&layout)),
         supervised!("log-rotation", own_log()),
+        supervised!("rollouts", fleet::resume_tasks(&layout)),
     );
 }

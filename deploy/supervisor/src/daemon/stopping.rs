@@ -46,7 +46,10 @@ async fn end_pods(layout: &Layout, agent: &plan::ProcessSpec, grace: u32) {
 
 /// Ends the supervisor without its processes, then the node agents, so that containers can be ended for good.
 pub async fn stop_agents(layout: &Layout, cluster: &Cluster, facts: &plan::Facts) {
+    // A task may start a supervisor, and a supervisor a task.
+    crate::fleet::end_tasks(layout);
     supervisor::end(layout).await;
+    crate::fleet::end_tasks(layout);
     for process in plan::processes(cluster, layout, facts).iter().filter(|process| process.is("nodeagent")) {
         // One that stays has been killed, and starts nothing any more.
         end_in_time(layout, process).await;

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use keelson_cli::{Error, Result};
 use keelson_files::{Draft, Durability, Durable, PARENTS, Volatile};
 use keelson_objects::schema::{Limits, parse_yaml};
-use nix::fcntl::{Flock, FlockArg};
+use nix::fcntl::{AT_FDCWD, Flock, FlockArg, RenameFlags, renameat2};
 
 pub use reading::{Checked, Fault, exists, if_intact, is_damaged, json_or_default, read_checked, retried};
 
@@ -55,6 +55,13 @@ pub fn sync(path: &Path) -> Result<()> {
 
 pub fn rename(from: &Path, to: &Path) -> Result<()> {
     Durable.rename(from, to).map_err(|error| Error::file("move", from, error))
+}
+
+/// Swaps two entries of one directory in a single step.
+pub fn exchange(one: &Path, other: &Path) -> Result<()> {
+    let swapped = renameat2(AT_FDCWD, one, AT_FDCWD, other, RenameFlags::RENAME_EXCHANGE);
+    swapped.map_err(|error| Error::file("replace", other, error.into()))?;
+    sync(&other.with_file_name(""))
 }
 
 pub fn read(path: &Path) -> Result<Vec<u8>> {
@@ -129,6 +136,13 @@ pub fn lock(path: &Path) -> Result<Flock<File>> {
             _ => {}
         }
     }
+}
+
+/// The same without waiting. Returns `None` if another process has the lock.
+pub fn try_lock(path: &Path) -> Result<Option<Flock<File>>> {
+    directory(path, 0o700)?;
+    let opened = File::open(path).map_err(|error| Error::file("lock", path, error))?;
+    Ok(Flock::lock(opened, FlockArg::LockExclusiveNonblock).ok())
 }
 
 /// Removes a file or a tree if it is there.

@@ -11,16 +11,18 @@ use k8s_openapi::api::core::v1::Node;
 use keelson_cli::{Result, in_time};
 use keelson_client::ListOptions;
 use keelson_process::next_poll;
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{sleep, timeout};
 
-use super::exchange::{Message, TIMEOUT, exchange, respond};
+use super::exchange::{Message, exchange, respond};
 use super::record::{self, NEWS};
 use super::{Contacts, Signed};
 use crate::cluster::{Cluster, Layout, Network, Server, servers};
+use crate::fleet::channel;
 use crate::{api, machine};
 
 const AT_ONCE: usize = 64;
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 const ASK_EVERY: Duration = Duration::from_secs(5);
 /// The pause between two attempts to tell a machine grows from the first to the last. There may be thousands of workers.
 const FIRST_PAUSE: Duration = Duration::from_millis(500);
@@ -57,7 +59,8 @@ pub async fn listen(layout: &Layout, cluster: &Cluster) {
             Ok(listener) => {
                 let callers =
                     futures::stream::poll_fn(|context| listener.poll_accept(context).map(std::io::Result::ok));
-                let serve = async |(stream, _)| drop(timeout(TIMEOUT, respond(layout, stream)).await);
+                let serve =
+                    async |(stream, _)| drop(timeout(RESPONSE_TIMEOUT, converse(layout, cluster, stream)).await);
                 callers.for_each_concurrent(AT_ONCE, &serve).await;
             }
             Err(_) if has_logged => {}
@@ -67,6 +70,14 @@ pub async fn listen(layout: &Layout, cluster: &Cluster) {
             }
         }
         sleep(ASK_EVERY).await;
+    }
+}
+
+async fn converse(layout: &Layout, cluster: &Cluster, stream: TcpStream) -> std::io::Result<()> {
+    // A server listens here only when it has been superseded, and then takes no orders.
+    match channel::is_call(&stream).await? && !cluster.is_server() {
+        true => channel::accept(layout, cluster, stream).await,
+        false => respond(layout, stream).await,
     }
 }
 
@@ -148,7 +159,7 @@ async fn tell_once(layout: &Layout, cluster: &Cluster) -> Result<bool> {
     Ok(Contacts::load(layout).untold.is_empty())
 }
 
-fn machine_of(node: &Node) -> Option<Server> {
+pub fn machine_of(node: &Node) -> Option<Server> {
     let address = api::address(node)?;
     let port = node.status.as_ref()?.daemon_endpoints.as_ref()?.kubelet_endpoint.as_ref()?.port;
     let mut slots = (0..=u8::MAX).map(|slot| Server { address, slot });

@@ -23,7 +23,7 @@ use statement::Statement;
 
 pub use contacts::{Contacts, note_worker};
 pub use exchange::{is_exchange, receive, respond, send};
-pub use gossip::{inquire, inquire_before_start, keep, listen, tell_others};
+pub use gossip::{inquire, inquire_before_start, keep, listen, machine_of, tell_others};
 pub use record::{append, check, current, forget, highest_seen, statements, successor};
 pub use statement::{Cause, Signed};
 pub use survey::{Serving, survey};

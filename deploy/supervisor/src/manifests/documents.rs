@@ -1,5 +1,6 @@
 //! The objects in the files of the manifests directory.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use keelson_cli::Result;
@@ -13,9 +14,14 @@ const MAX_FILE_BYTES: u64 = 32 << 20;
 
 /// It fails unless it has them all, because the objects of a file that is not listed are deleted.
 pub fn paths(layout: &Layout) -> Result<Vec<PathBuf>> {
-    let names = files::all_names(&layout.manifests())?.into_iter();
-    let names = names.filter(|name| name.to_str().is_some_and(|name| !keelson_files::is_draft(name)));
-    Ok(names.map(|name| layout.manifests().join(name)).filter(|path| manifests::is_yaml(path)).collect())
+    let mut by_name = BTreeMap::new();
+    // The server's own file takes the place of a shared one with its name.
+    for directory in [layout.shared_settings().join("manifests"), layout.manifests()] {
+        let names = files::all_names(&directory)?.into_iter();
+        let names = names.filter(|name| name.to_str().is_some_and(|name| !keelson_files::is_draft(name)));
+        by_name.extend(names.map(|name| (name.clone(), directory.join(name))));
+    }
+    Ok(by_name.into_values().filter(|path| manifests::is_yaml(path)).collect())
 }
 
 /// Each object with the file and line where it begins, and what could not be read. What others need comes first.

@@ -12,4 +12,4 @@ pub mod unit;
 
 pub use child::Child;
 pub use ending::{GRACE, end_gateways, end_if_outdated, end_process, kill_process};
-pub use record::{Presence, Record};
+pub use record::{Presence, Record, start_time};

@@ -111,7 +111,7 @@ pub fn is_outdated(layout: &Layout) -> bool {
 }
 
 /// For the standard output and the standard error of a process.
-pub(super) fn open_log(layout: &Layout, process: &str) -> Result<(File, File)> {
+pub(crate) fn open_log(layout: &Layout, process: &str) -> Result<(File, File)> {
     let path = layout.log(process);
     let opened = OpenOptions::new().create(true).append(true).mode(0o600).open(&path);
     opened.and_then(|log| Ok((log.try_clone()?, log))).map_err(|error| Error::file("open", &path, error))

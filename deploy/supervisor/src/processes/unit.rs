@@ -54,6 +54,15 @@ pub(super) fn start() -> Result<()> {
     systemctl(&["start", "--no-block", NAME]).map(drop)
 }
 
+pub fn starts_at_boot(layout: &Layout) -> bool {
+    applies(layout) && systemctl(&["is-enabled", NAME]).is_ok()
+}
+
+/// Returns as soon as systemd has begun.
+pub fn reboot() -> Result<()> {
+    systemctl(&["reboot", "--no-block"]).map(drop)
+}
+
 /// None if the supervisor has ended for another reason: a crash, `keelson upgrade` or `keelson down`.
 pub async fn job() -> Result<Option<Job>> {
     let listed = retry(TIMEOUT, POLL, async || systemctl(&["list-jobs", "--no-legend", "--full", NAME])).await?;

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use keelson_cli::{Result, in_time};
 use keelson_wire::etcdserverpb::kv_client::KvClient;
-use keelson_wire::etcdserverpb::{Compare, PutRequest, RangeRequest, RequestOp, TxnRequest, compare, request_op};
+use keelson_wire::etcdserverpb::{
+    Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest, compare, request_op,
+};
 
 use super::Access;
 use crate::cluster::Layout;
@@ -16,27 +18,21 @@ async fn connect(layout: &Layout) -> Result<KvClient<tonic::transport::Channel>>
 }
 
 /// The value and the revision at which it was stored. `what` says in an error what was tried.
-pub async fn get(layout: &Layout, key: &'static str, what: &str) -> Result<Option<(Vec<u8>, i64)>> {
-    let request = RangeRequest { key: key.into(), ..RangeRequest::default() };
+pub async fn get(layout: &Layout, key: &str, what: &str) -> Result<Option<(Vec<u8>, i64)>> {
+    let request = RangeRequest { key: key.to_owned().into(), ..RangeRequest::default() };
     let found = in_time(what, TIMEOUT, connect(layout).await?.range(request)).await?.into_inner().kvs.pop();
     Ok(found.map(|found| (found.value.to_vec(), found.mod_revision)))
 }
 
 /// Returns the new revision. None: somebody else has written the key since `revision`, which is 0 for one that did not exist.
-pub async fn swap(
-    layout: &Layout,
-    key: &'static str,
-    what: &str,
-    value: Vec<u8>,
-    revision: i64,
-) -> Result<Option<i64>> {
+pub async fn swap(layout: &Layout, key: &str, what: &str, value: Vec<u8>, revision: i64) -> Result<Option<i64>> {
     let unchanged = Compare {
         target: compare::CompareTarget::Mod.into(),
-        key: key.into(),
+        key: key.to_owned().into(),
         target_union: Some(compare::TargetUnion::ModRevision(revision)),
         ..Compare::default()
     };
-    let put = PutRequest { key: key.into(), value: value.into(), ..PutRequest::default() };
+    let put = PutRequest { key: key.to_owned().into(), value: value.into(), ..PutRequest::default() };
     let success = vec![RequestOp { request: Some(request_op::Request::RequestPut(put)) }];
     // A full store takes it too: revocations and keys cannot wait.
     let mark = RangeRequest { key: keelson_wire::ESSENTIAL.into(), ..RangeRequest::default() };
@@ -44,4 +40,9 @@ pub async fn swap(
     let request = TxnRequest { compare: vec![unchanged], success, failure };
     let response = in_time(what, TIMEOUT, connect(layout).await?.txn(request)).await?.into_inner();
     Ok(response.succeeded.then(|| response.header.map_or(0, |header| header.revision)))
+}
+
+pub async fn delete(layout: &Layout, key: &str, what: &str) -> Result<()> {
+    let request = DeleteRangeRequest { key: key.to_owned().into(), ..DeleteRangeRequest::default() };
+    in_time(what, TIMEOUT, connect(layout).await?.delete_range(request)).await.map(drop)
 }

@@ -11,13 +11,13 @@ use super::key;
 use crate::cluster::Layout;
 use crate::files::seal;
 
-pub struct SealedKey {
-    pub key: &'static str,
+pub struct SealedKey<'a> {
+    pub key: &'a str,
     /// For error messages.
     pub what: &'static str,
 }
 
-impl SealedKey {
+impl SealedKey<'_> {
     /// With the revision at which it was stored, or 0.
     pub async fn read<Value: DeserializeOwned>(&self, layout: &Layout, secret: &str) -> Result<(Option<Value>, i64)> {
         let what = &format!("read {} from the store", self.what);

@@ -9,7 +9,7 @@ mod mistakes;
 mod stopping;
 mod virtual_ips;
 mod witness;
-mod writers;
+pub mod writers;
 
 use super::World;
 use crate::harness::Scenario;

@@ -1,0 +1,356 @@
+//! `keelson upgrade --cluster` and `keelson config apply`: they begin a rollout, and show its progress.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use futures::future::{join_all, try_join_all};
+use keelson_cli::{Error, Progress, Result, retry, say};
+use keelson_supervisor::cluster::{Cluster, Layout};
+use keelson_supervisor::files;
+
+use super::machines::{self, Machine, Role};
+use super::package::Package;
+use super::plan::{Change, Rollout, State};
+use super::protocol::Request;
+use super::record::{self, Record};
+use crate::config::shared::Settings;
+
+const POLL: Duration = Duration::from_millis(500);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
+/// The store of a single server is away while it is upgraded, and while that is undone.
+const STORE_TIMEOUT: Duration = Duration::from_secs(15 * 60);
+
+#[derive(Args)]
+pub struct UpgradeOptions {
+    /// Upgrade all machines: servers one at a time, then workers in batches. Type it on a server. Without a package, show the
+    /// progress of the last upgrade; with --back, undo it
+    #[arg(long, conflicts_with = "binaries")]
+    pub cluster: bool,
+    /// With --cluster: a .deb or .tar.gz for each architecture
+    #[arg(value_name = "PACKAGE", requires = "cluster", conflicts_with = "back")]
+    packages: Vec<PathBuf>,
+    #[command(flatten)]
+    batch: Batch,
+}
+
+#[derive(Args)]
+pub struct Batch {
+    /// How many of the cluster's workers change at once, after the first [default: a fifth of the machines, 20 at most]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=100))]
+    batch: Option<u8>,
+}
+
+#[derive(Subcommand)]
+pub enum ConfigAction {
+    /// Replace the settings that all machines share, and roll them out. Type it on a server
+    Apply {
+        /// A configuration file, or a directory with config.yaml. The files that it names, and `manifests` beside it, go with it
+        path: PathBuf,
+        #[command(flatten)]
+        batch: Batch,
+        #[command(flatten)]
+        prune: Prune,
+    },
+    /// Write the shared settings into a new directory, to be edited and applied
+    Export { directory: PathBuf },
+    /// Return to the shared settings from before the last `apply`. This works without the API
+    Undo(Prune),
+}
+
+#[derive(Args)]
+pub struct Prune {
+    /// Go on even though this removes manifests, and so deletes their objects
+    #[arg(long)]
+    prune: bool,
+}
+
+impl Prune {
+    fn check(&self, before: &Settings, after: &Settings) -> Result<()> {
+        let removed: Vec<String> = before.manifests().filter(|it| !after.servers.contains_key(*it)).cloned().collect();
+        if removed.is_empty() || self.prune {
+            return Ok(());
+        }
+        Err(Error::new("nothing was changed, because the objects of these manifests would be deleted")
+            .listing(removed)
+            .hint("add --prune if they should be; `keelson config export DIR` gives you the present files"))
+    }
+}
+
+/// Selects one of the two rollouts of a record.
+type Kind = fn(&mut Record) -> &mut Option<Rollout>;
+const UPGRADE: Kind = |record| &mut record.upgrade;
+const SETTINGS: Kind = |record| &mut record.settings;
+
+pub async fn upgrade(layout: &Layout, cluster: &Cluster, options: &UpgradeOptions, back: bool) -> Result<()> {
+    if back {
+        return go_back(layout, cluster, UPGRADE).await;
+    }
+    if options.packages.is_empty() {
+        return follow(layout, cluster, UPGRADE, false).await;
+    }
+    let given = describe_packages(&options.packages)?;
+    let packages: Vec<Package> = given.iter().map(|(package, _)| package.clone()).collect();
+    let record = Record::read(layout, cluster).await?;
+    let last = record.upgrade.as_ref().filter(|last| last.failure.is_none());
+    // With the same ID, machines that have been upgraded are left alone when a package for further ones is added.
+    let id = match last.map(|last| &last.change) {
+        Some(Change::Upgrade { id, packages: earlier }) if earlier.iter().all(|it| packages.contains(it)) => id.clone(),
+        _ => hex::encode(rand::random::<[u8; 6]>()),
+    };
+    let change = Change::Upgrade { id, packages };
+    if !last.is_some_and(|last| last.is_active() && last.change == change) {
+        let rollout = prepare(layout, cluster, &record, change, &options.batch).await?;
+        Progress::unnumbered()
+            .step("Copying the packages to the servers", distribute(layout, &rollout, &given))
+            .await?;
+        begin(layout, cluster, UPGRADE, record, &rollout).await?;
+    }
+    follow(layout, cluster, UPGRADE, false).await
+}
+
+fn describe_packages(paths: &[PathBuf]) -> Result<Vec<(Package, &Path)>> {
+    let mut all: Vec<(Package, &Path)> = Vec::new();
+    for path in paths {
+        let package = Package::describe(path)?;
+        say!("Keelson {} for {} has the SHA-256 {}.", package.version, package.platform.architecture, package.sha256);
+        if all.iter().any(|(other, _)| other.version != package.version || other.platform == package.platform) {
+            return Err(Error::new(format!("{} does not go with the packages before it", path.display()))
+                .hint("give packages of one version, and one of each kind for an architecture"));
+        }
+        all.push((package, path));
+    }
+    all.sort_by_key(|(package, _)| package.sha256.clone());
+    Ok(all)
+}
+
+/// Every server gets every package, so that the rollout does not depend on this one.
+async fn distribute(layout: &Layout, rollout: &Rollout, packages: &[(Package, &Path)]) -> Result<()> {
+    let send_all = async |server: &Machine| {
+        for (package, path) in packages {
+            let sent = server.send_package(layout, package, path).await?;
+            sent.map_err(|rejection| Error::new(format!("{}: {rejection}", server.name)))?;
+        }
+        Ok(())
+    };
+    try_join_all(servers(rollout).map(&send_all)).await.map(drop)
+}
+
+pub async fn configure(layout: &Layout, cluster: &Cluster, action: ConfigAction) -> Result<()> {
+    let record = Record::read(layout, cluster).await?;
+    let present = record::read_settings(layout, record.settings_revision()).await?;
+    match action {
+        ConfigAction::Apply { path, batch, prune } => {
+            let settings = Settings::read(&path)?;
+            prune.check(&present, &settings)?;
+            say!("The settings are: {}", Vec::from_iter(settings.servers.keys().map(String::as_str)).join(", "));
+            match record.settings.clone().filter(|last| last.failure.is_none() && settings == present) {
+                Some(last) if last.is_active() => {}
+                // This tries the machines again that have failed, and keeps the way back.
+                Some(last) => {
+                    let rollout = prepare(layout, cluster, &record, last.change, &batch).await?;
+                    begin(layout, cluster, SETTINGS, record, &rollout).await?;
+                }
+                None => replace_settings(layout, cluster, record, &settings, &batch).await?,
+            }
+            follow(layout, cluster, SETTINGS, false).await
+        }
+        ConfigAction::Export { directory } => export(present, &directory),
+        ConfigAction::Undo(prune) => {
+            if let Some(Change::Settings { from, .. }) = record.settings.map(|last| last.change) {
+                prune.check(&present, &record::read_settings(layout, from.as_ref()).await?)?;
+            }
+            go_back(layout, cluster, SETTINGS).await
+        }
+    }
+}
+
+async fn replace_settings(
+    layout: &Layout,
+    cluster: &Cluster,
+    record: Record,
+    settings: &Settings,
+    batch: &Batch,
+) -> Result<()> {
+    let (from, to) = (record.settings_revision().cloned(), hex::encode(rand::random::<[u8; 6]>()));
+    let obsolete = match record.settings.clone() {
+        Some(Rollout { change: Change::Settings { to, .. }, is_back: true, .. }) => Some(to),
+        Some(Rollout { change: Change::Settings { from, .. }, .. }) => from,
+        _ => None,
+    };
+    let rollout = prepare(layout, cluster, &record, Change::Settings { from, to: to.clone() }, batch).await?;
+    record::write_settings(layout, &to, settings).await?;
+    begin(layout, cluster, SETTINGS, record, &rollout).await?;
+    if let Some(revision) = obsolete {
+        // The rollout may be restarting the store already, and a revision that stays does no harm.
+        let _ = record::delete_settings(layout, &revision).await;
+    }
+    Ok(())
+}
+
+fn export(settings: Settings, directory: &Path) -> Result<()> {
+    if !files::all_names(directory)?.is_empty() {
+        return Err(Error::new(format!("{} is not empty", directory.display())).hint("name a new directory"));
+    }
+    settings.export(directory)?;
+    say!("Wrote the shared settings to {}.", directory.display());
+    Ok(())
+}
+
+pub async fn require_no_rollout(layout: &Layout, cluster: &Cluster) -> Result<()> {
+    require_idle(&Record::read(layout, cluster).await?)
+}
+
+fn require_idle(record: &Record) -> Result<()> {
+    match record.rollouts().find(|rollout| rollout.is_active()).map(|rollout| &rollout.change) {
+        None => Ok(()),
+        Some(Change::Upgrade { .. }) => Err(Error::new("an upgrade of the cluster is under way")
+            .hint("wait for it with `keelson upgrade --cluster`, or add --back to undo it")),
+        Some(Change::Settings { .. }) => Err(Error::new("shared settings are being rolled out")
+            .hint("see `keelson status --cluster`, or type `keelson config undo`")),
+    }
+}
+
+fn servers(rollout: &Rollout) -> impl Iterator<Item = &Machine> {
+    rollout.entries.iter().map(|entry| &entry.machine).filter(|machine| machine.role == Role::Server)
+}
+
+/// Says all that speaks against a rollout, before anything changes.
+async fn prepare(
+    layout: &Layout,
+    cluster: &Cluster,
+    record: &Record,
+    change: Change,
+    batch: &Batch,
+) -> Result<Rollout> {
+    require_idle(record)?;
+    let all = machines::all(layout, cluster).await?;
+    let voters: Vec<Machine> = all.iter().filter(|machine| machine.is_voter()).cloned().collect();
+    let rollout = Rollout::new(change, batch.batch.map_or(all.len().div_ceil(5).min(20), usize::from), all);
+    for (machine, report) in voters.iter().zip(machines::require_healthy(layout, &voters).await?) {
+        // Workers must not get ahead of a server.
+        let is_needed = matches!(rollout.change, Change::Upgrade { .. }) && machine.role == Role::Server;
+        if let Some(obstacle) = rollout.obstacle(&report).filter(|_| is_needed && !rollout.is_reached(&report)) {
+            return Err(Error::new(format!("nothing was changed, because the server {} {obstacle}", machine.name))
+                .hint("give a package that it takes, or upgrade it by hand first"));
+        }
+    }
+    wake(layout, &rollout).await.map(|()| rollout)
+}
+
+async fn wake(layout: &Layout, rollout: &Rollout) -> Result<()> {
+    join_all(servers(rollout).map(|server| server.call::<()>(layout, &Request::Coordinate))).await.into_iter().collect()
+}
+
+/// Changes one rollout in the record, which coordinators may be writing at the same time.
+async fn update(
+    layout: &Layout,
+    cluster: &Cluster,
+    kind: Kind,
+    edit: impl Fn(&mut Record) -> Result<Rollout>,
+) -> Result<()> {
+    let attempt = async || {
+        let mut record = Record::read(layout, cluster).await?;
+        let edited = edit(&mut record);
+        let Ok(rollout) = &edited else { return Ok(edited) };
+        *kind(&mut record) = Some(rollout.clone());
+        if record.write(layout).await? { Ok(edited) } else { Err(Error::new("the rollouts keep changing")) }
+    };
+    let rollout = retry(WRITE_TIMEOUT, POLL, attempt).await??;
+    // One server is enough, and this one has been woken before.
+    let _ = wake(layout, &rollout).await;
+    Ok(())
+}
+
+/// `seen` is the record from which the rollout was made.
+async fn begin(layout: &Layout, cluster: &Cluster, kind: Kind, mut seen: Record, rollout: &Rollout) -> Result<()> {
+    let target = |record: &mut Record| kind(record).as_ref().map(|last| (last.change.clone(), last.is_back));
+    let expected = target(&mut seen);
+    let replace = |record: &mut Record| {
+        require_idle(record)?;
+        match target(record) == expected {
+            true => Ok(rollout.clone()),
+            false => Err(Error::new("somebody else has made a change meanwhile").hint("type the command again")),
+        }
+    };
+    update(layout, cluster, kind, replace).await
+}
+
+fn no_rollout() -> Error {
+    Error::new("the cluster has had no such change")
+        .hint("begin one with `keelson upgrade --cluster PACKAGE` or `keelson config apply`")
+}
+
+async fn go_back(layout: &Layout, cluster: &Cluster, kind: Kind) -> Result<()> {
+    super::coordinator::wake(layout)?;
+    let cancel = |record: &mut Record| {
+        let mut rollout = kind(record).clone().ok_or_else(no_rollout)?;
+        rollout.cancel();
+        Ok(rollout)
+    };
+    update(layout, cluster, kind, cancel).await?;
+    follow(layout, cluster, kind, true).await
+}
+
+/// Prints each change of the rollout until its end.
+async fn follow(layout: &Layout, cluster: &Cluster, kind: Kind, is_meant_to_go_back: bool) -> Result<()> {
+    let mut shown = BTreeMap::<String, String>::new();
+    loop {
+        let mut record = retry(STORE_TIMEOUT, POLL, async || Record::read(layout, cluster).await).await?;
+        let rollout = kind(&mut record).take().ok_or_else(no_rollout)?;
+        for (subject, line) in progress(&rollout) {
+            if shown.insert(subject, line.clone()).as_ref() != Some(&line) {
+                say!("{line}");
+            }
+        }
+        if !rollout.is_active() {
+            return conclude(&rollout, is_meant_to_go_back);
+        }
+        tokio::time::sleep(POLL).await;
+    }
+}
+
+/// Returns lines by their subjects, of which only those with capitals are no machines.
+fn progress(rollout: &Rollout) -> Vec<(String, String)> {
+    let heading = match &rollout.failure {
+        Some(failure) => format!("Going back, because {failure}"),
+        None => "The servers carry this out, even if you interrupt the command.".to_owned(),
+    };
+    let mut lines = vec![("Heading".to_owned(), heading)];
+    // Between a failure and the turn back, the states are of no interest.
+    let entries = rollout.entries.iter().zip(1..).filter(|_| rollout.failure.is_some() == rollout.is_back);
+    for (entry, number) in entries {
+        let state = match (&entry.state, rollout.is_back) {
+            (State::Waiting, _) => continue,
+            (State::Changing, false) => "is changing".to_owned(),
+            (State::Changing, true) => "is going back".to_owned(),
+            (State::Done, false) => "is done".to_owned(),
+            (State::Done, true) => "is as before".to_owned(),
+            (State::Behind(reason), _) => format!("{reason}, and is left for later"),
+            (State::Failed(_), _) => "has failed".to_owned(),
+        };
+        let name = &entry.machine.name;
+        lines.push((name.clone(), format!("[{number}/{}] {name} {state}", rollout.entries.len())));
+    }
+    lines.extend(rollout.waits_for.iter().map(|what| ("Wait".to_owned(), format!("Waiting for {what}"))));
+    lines
+}
+
+fn conclude(rollout: &Rollout, is_meant_to_go_back: bool) -> Result<()> {
+    let hint = "see `keelson logs --machine NAME`, mend the cause, and type the command again";
+    let failed = Vec::from_iter(rollout.entries.iter().filter_map(|entry| match &entry.state {
+        State::Failed(error) => Some(format!("{}: {error}", entry.machine.name)),
+        _ => None,
+    }));
+    if !failed.is_empty() {
+        let what = if rollout.is_back { "go back" } else { "catch up" };
+        return Err(Error::new(format!("these machines have failed to {what}")).listing(failed).hint(hint));
+    }
+    if let Some(failure) = rollout.failure.as_ref().filter(|_| !is_meant_to_go_back) {
+        return Err(Error::new(format!("the cluster has gone back, because {failure}")).hint(hint));
+    }
+    let (done, all) = (rollout.entries.iter().filter(|it| it.state == State::Done).count(), rollout.entries.len());
+    say!("{done} of {all} machines are done.{}", if done < all { " The others catch up when they can." } else { "" });
+    Ok(())
+}

@@ -1,0 +1,125 @@
+//! Executes the plan of the rollouts, on every server at once. It ends when nothing can be done now, and the supervisor starts it
+//! again for as long as a machine may have to catch up.
+
+use std::time::{Duration, Instant};
+
+use futures::future::join_all;
+use keelson_cli::{Error, Result};
+use keelson_supervisor::cluster::{Cluster, Layout};
+use keelson_supervisor::files;
+use keelson_supervisor::fleet::Task;
+
+use super::machines::{self, Machine};
+use super::package;
+use super::plan::{Change, Reports, Rollout};
+use super::protocol::{Action, Order, Outcome, Report, Request};
+use super::record::{self, Record};
+
+const PAUSE: Duration = Duration::from_secs(1);
+const LIST_EVERY: Duration = Duration::from_secs(10);
+/// A command may take this long between waking the servers and writing its rollout.
+const KEEP_AWAKE: Duration = Duration::from_secs(3600);
+
+/// Starts the coordinator, and has the supervisor start it again from now on.
+pub fn wake(layout: &Layout) -> Result<()> {
+    files::write(&Task::Coordinate.file(layout), jiff::Timestamp::now().to_string().as_bytes(), 0o600)?;
+    Task::Coordinate.start(layout)
+}
+
+pub async fn run(layout: &Layout) -> Result<()> {
+    let Some(_claim) = Task::Coordinate.claim(layout)? else { return Ok(()) };
+    // Each server measures time by its own monotonic clock, so a wrong wall clock fails no machine.
+    let (mut progress, mut progressed_at, mut list_at) = (Vec::new(), Instant::now(), Instant::now());
+    loop {
+        let cluster = Cluster::demand(layout)?;
+        let before = Record::read(layout, &cluster).await?;
+        let now = Vec::from_iter(before.rollouts().map(|rollout| Rollout { waits_for: None, ..rollout.clone() }));
+        if now != progress {
+            (progress, progressed_at) = (now, Instant::now());
+        }
+        let mut record = before.clone();
+        if Instant::now() >= list_at {
+            // Without the API, the rollout goes on with the machines that it knows.
+            if let Ok(machines) = machines::all(layout, &cluster).await {
+                record.rollouts_mut().for_each(|rollout| rollout.update_machines(&machines));
+            }
+            list_at = Instant::now() + LIST_EVERY;
+        }
+        step(layout, &mut record, progressed_at.elapsed()).await;
+        if record != before {
+            record.write(layout).await?;
+            // Two servers that see a machine differently would otherwise overwrite each other without rest.
+            tokio::time::sleep(PAUSE / 5).await;
+        } else if record.rollouts().any(Rollout::is_active) {
+            tokio::time::sleep(PAUSE).await;
+        } else {
+            return clean_up(layout, &record);
+        }
+    }
+}
+
+async fn step(layout: &Layout, record: &mut Record, stalled: Duration) {
+    let revision = record.revision;
+    let mut rollouts: Vec<&mut Rollout> = record.rollouts_mut().filter(|rollout| rollout.has_work()).collect();
+    // Settings that are being undone go before an upgrade that waits, since they may be why it waits.
+    let is_undo = |rollout: &Rollout| matches!(rollout.change, Change::Settings { .. }) && rollout.is_active();
+    rollouts.sort_by_key(|rollout| (!rollout.has_turn(), !is_undo(rollout)));
+    for rollout in rollouts {
+        let reports = ask(layout, rollout).await;
+        rollout.step(&reports, stalled, revision);
+        if rollout.is_active() {
+            return;
+        }
+    }
+}
+
+/// Collects the reports, and delivers the order of the present turn to each machine that does not have it.
+async fn ask(layout: &Layout, rollout: &Rollout) -> Reports {
+    let machines = rollout.to_ask();
+    let reports = machines.iter().zip(machines::reports(layout, &machines).await);
+    let delivered = reports.map(async |(machine, report)| {
+        let mut report = report.ok()?;
+        let lacks_order = rollout.has_turn() && !report.is_busy && report.last_outcome.turn < rollout.turn;
+        // After any other error, the next round or another server delivers it.
+        if lacks_order && let Ok(Err(rejection)) = deliver(layout, rollout, machine, &report).await {
+            report.last_outcome = Outcome { turn: rollout.turn, error: Some(rejection) };
+        }
+        Some((machine.name.clone(), report))
+    });
+    join_all(delivered).await.into_iter().flatten().collect()
+}
+
+/// The inner error is the machine's rejection.
+async fn deliver(layout: &Layout, rollout: &Rollout, machine: &Machine, report: &Report) -> Result<Result<(), String>> {
+    let action = match &rollout.change {
+        Change::Upgrade { .. } if rollout.is_back => Action::Uninstall,
+        Change::Upgrade { id, packages } => {
+            let package = package::choose(packages, &report.platform).map_err(Error::new)?.clone();
+            if let Err(rejection) = machine.send_package(layout, &package, &package.path(layout)).await? {
+                return Ok(Err(rejection));
+            }
+            Action::Install { upgrade: id.clone(), package }
+        }
+        Change::Settings { .. } => {
+            let bundle = record::bundle(layout, rollout.settings(), machine.role).await?;
+            Action::Configure { bundle, is_undo: rollout.is_back }
+        }
+    };
+    machine.try_call(layout, &Request::Apply(Order { turn: rollout.turn, action })).await
+}
+
+/// Removes the packages that no machine needs any more, and lets the supervisor rest if no work is left.
+fn clean_up(layout: &Layout, record: &Record) -> Result<()> {
+    let mark = Task::Coordinate.file(layout);
+    let age = mark.metadata().and_then(|file| file.modified()).ok().and_then(|time| time.elapsed().ok());
+    if age.is_some_and(|age| age < KEEP_AWAKE) {
+        return Ok(());
+    }
+    let needed = match record.upgrade.as_ref().filter(|rollout| rollout.has_work()).map(|rollout| &rollout.change) {
+        Some(Change::Upgrade { packages, .. }) => packages.iter().map(|package| package.path(layout)).collect(),
+        _ => Vec::new(),
+    };
+    let stored = files::entries(&package::directory(layout));
+    stored.iter().filter(|path| !needed.contains(path)).try_for_each(|path| files::remove(path))?;
+    if record.rollouts().any(Rollout::has_work) { Ok(()) } else { files::remove(&mark) }
+}

@@ -1,0 +1,202 @@
+//! Puts a package's binaries in the place of this machine's, and the previous ones back. Each step can be repeated.
+//!
+//! Where dpkg has installed Keelson, both ways go through dpkg. The previous package is rarely still on the disk, so it is built
+//! again from the installed files.
+
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::time::Duration;
+
+use keelson_cli::{Error, Result, in_time, retry};
+use keelson_supervisor::cluster::{Cluster, Layout, binary};
+use keelson_supervisor::{files, fleet};
+use serde::{Deserialize, Serialize};
+use tokio::process::Command;
+
+use super::package::{self, Package, Platform};
+use crate::upgrade;
+
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(15 * 60);
+const DPKG_INFO: &str = "/var/lib/dpkg/info";
+/// An unattended upgrade may hold dpkg's lock for this long.
+const DPKG_TIMEOUT: Duration = Duration::from_secs(300);
+const DPKG_PAUSE: Duration = Duration::from_secs(3);
+const NEW: &str = "new";
+const PREVIOUS: &str = "previous";
+const PREVIOUS_PACKAGE: &str = "previous.deb";
+const RECORD: &str = "installed.json";
+
+/// This exists from before the first binary is replaced until the previous ones are back.
+#[derive(Serialize, Deserialize)]
+struct Installed {
+    upgrade: String,
+    /// The stored formats before the upgrade.
+    formats: String,
+    /// The stamp of the new `keelson`, once the machine is healthy with it.
+    stamp: Option<String>,
+}
+
+impl Installed {
+    fn load(layout: &Layout) -> Result<Installed> {
+        files::json(&fleet::path(layout, RECORD)).ok_or_else(|| Error::new("the machine has kept no earlier binaries"))
+    }
+
+    fn save(&self, layout: &Layout) -> Result<()> {
+        files::write(&fleet::path(layout, RECORD), &serde_json::to_vec(self).expect("texts are always JSON"), 0o600)
+    }
+}
+
+/// Returns where a binary is installed.
+pub fn path_of(cluster: &Cluster, name: &str) -> PathBuf {
+    if name == "keelson" { cluster.binaries.join(name) } else { binary(&cluster.binaries, name) }
+}
+
+pub fn platform(cluster: &Cluster) -> Platform {
+    let is_debian = cluster.binaries == Path::new("/").join(package::DIRECTORY) && dpkg_file("list").exists();
+    Platform { architecture: std::env::consts::ARCH.to_owned(), is_debian }
+}
+
+fn dpkg_file(kind: &str) -> PathBuf {
+    Path::new(DPKG_INFO).join(format!("keelson.{kind}"))
+}
+
+/// Returns the last upgrade and whether it is complete, unless somebody has installed other binaries since.
+pub fn current(layout: &Layout, cluster: &Cluster) -> Option<(String, bool)> {
+    let Installed { upgrade, stamp, .. } = Installed::load(layout).ok()?;
+    (stamp.is_none() || stamp == files::stamp(&path_of(cluster, "keelson"))).then_some((upgrade, stamp.is_some()))
+}
+
+/// Returns what a command prints, or an error with what it has complained about.
+pub async fn run(command: &mut Command) -> Result<String> {
+    let name = Path::new(command.as_std().get_program()).file_name().unwrap_or_default().display().to_string();
+    let output = command.stdin(Stdio::null()).kill_on_drop(true).output();
+    let output = in_time(&format!("run {name}"), COMMAND_TIMEOUT, output).await?;
+    if output.status.success() {
+        return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
+    }
+    let complaint = String::from_utf8_lossy(&output.stderr);
+    Err(match complaint.split_once("keelson: ").filter(|_| name == "keelson") {
+        // Its advice is for somebody who has typed the command.
+        Some((_, error)) => {
+            Error::new(error.split("  what to do: ").next().unwrap_or(error).trim().replace("\n  |", ":"))
+        }
+        None => Error::new(format!("{name} has ended with {}", output.status)).quoting(&complaint),
+    })
+}
+
+/// Unpacks and tries the new binaries, and keeps the present ones. Nothing that runs is changed.
+pub async fn prepare(layout: &Layout, cluster: &Cluster, upgrade: &str, package: &Package) -> Result<()> {
+    [RECORD, NEW, PREVIOUS, PREVIOUS_PACKAGE].iter().try_for_each(|name| files::remove(&fleet::path(layout, name)))?;
+    let (new, previous) = (fleet::path(layout, NEW), fleet::path(layout, PREVIOUS));
+    package.unpack(layout, &new)?;
+    for name in package::binaries().filter(|name| !cluster.is_witness || ["keelson", "raftstore"].contains(name)) {
+        // The new `keelson` must be able to resume this job after a power cut.
+        let arguments: &[&str] = if name == "keelson" { &["fleet", "apply", "--help"] } else { &["--version"] };
+        let tried = run(Command::new(new.join(name)).args(arguments).env("CNI_COMMAND", "VERSION")).await;
+        tried.map_err(|error| Error::tried("use the package", error))?;
+    }
+    if platform(cluster).is_debian {
+        repack(&previous, &fleet::path(layout, PREVIOUS_PACKAGE)).await?;
+    } else {
+        for name in package::binaries() {
+            let candidates = [upgrade::last_good(layout, name), path_of(cluster, name)];
+            if let Some(present) = candidates.iter().find(|path| path.exists()) {
+                link_or_copy(present, &previous.join(name))?;
+            }
+        }
+    }
+    Installed { upgrade: upgrade.to_owned(), formats: upgrade::formats(layout, cluster), stamp: None }.save(layout)
+}
+
+pub async fn install(layout: &Layout, cluster: &Cluster, package: &Package) -> Result<()> {
+    replace(cluster, &package.path(layout), &fleet::path(layout, NEW)).await
+}
+
+/// Notes that the machine is healthy with the new binaries.
+pub fn confirm(layout: &Layout, cluster: &Cluster) -> Result<()> {
+    Installed { stamp: files::stamp(&path_of(cluster, "keelson")), ..Installed::load(layout)? }.save(layout)
+}
+
+pub async fn reinstall_previous(layout: &Layout, cluster: &Cluster) -> Result<()> {
+    let installed = Installed::load(layout)?;
+    upgrade::require_formats(layout, cluster, &installed.formats)?;
+    Installed { stamp: None, ..installed }.save(layout)?;
+    replace(cluster, &fleet::path(layout, PREVIOUS_PACKAGE), &fleet::path(layout, PREVIOUS)).await
+}
+
+/// Notes that the machine is healthy with the previous binaries.
+pub fn forget(layout: &Layout) -> Result<()> {
+    files::remove(&fleet::path(layout, RECORD))
+}
+
+/// Removes what only a running job needs. A server keeps its packages for other machines.
+pub fn clean_up(layout: &Layout, cluster: &Cluster) -> Result<()> {
+    files::remove(&fleet::path(layout, NEW))?;
+    if cluster.is_server() { Ok(()) } else { files::remove(&package::directory(layout)) }
+}
+
+async fn replace(cluster: &Cluster, debian_package: &Path, binaries: &Path) -> Result<()> {
+    if !platform(cluster).is_debian {
+        let mut names = files::names(binaries);
+        // After a power cut, a new `keelson` would give old components flags that they lack.
+        names.sort_by_key(|name| name == "keelson");
+        return names.iter().try_for_each(|name| link_or_copy(&binaries.join(name), &path_of(cluster, name)));
+    }
+    let attempt = async || {
+        let mut dpkg = Command::new("dpkg");
+        // In a process group of its own, dpkg finishes even if `keelson down` kills this job. The variable is for postinst.
+        dpkg.args(["--force-confold", "--install"]).arg(debian_package).process_group(0);
+        match run(dpkg.env("KEELSON_ROLLOUT", "1").env("LC_ALL", "C")).await {
+            Err(error) if error.to_string().contains("locked by another process") => Err(error),
+            outcome => Ok(outcome.map(drop)),
+        }
+    };
+    retry(DPKG_TIMEOUT, DPKG_PAUSE, attempt).await?
+}
+
+/// A link keeps the file's identity, so a process that still runs the file is not restarted on the way back.
+fn link_or_copy(from: &Path, to: &Path) -> Result<()> {
+    if files::stamp(from) == files::stamp(to) {
+        return Ok(());
+    }
+    let link = to.with_added_extension("new");
+    to.parent().into_iter().try_for_each(|parent| files::directory(parent, 0o700))?;
+    files::remove(&link)?;
+    match from.canonicalize().and_then(|file| std::fs::hard_link(file, &link)) {
+        Ok(()) => files::rename(&link, to),
+        Err(_) => files::copy(from, to, 0o755),
+    }
+}
+
+/// Builds a Debian package of what is installed, in the scratch directory `tree`.
+async fn repack(tree: &Path, package: &Path) -> Result<()> {
+    let control_directory = tree.join("DEBIAN");
+    files::directory(&control_directory, 0o755)?;
+    for path in files::text(&dpkg_file("list"))?.lines().map(Path::new) {
+        let copy = tree.join(path.strip_prefix("/").unwrap_or(path));
+        // `/lib` may be a link to a directory, and dpkg may be configured to leave documentation out.
+        match (path.metadata(), path.read_link()) {
+            (Ok(found), _) if found.is_dir() => files::directory(&copy, 0o755)?,
+            (_, Ok(target)) => {
+                std::os::unix::fs::symlink(target, &copy).map_err(|error| Error::file("create", &copy, error))?;
+            }
+            (Ok(found), _) => files::copy(path, &copy, found.permissions().mode() & 0o777)?,
+            (Err(_), _) => {}
+        }
+    }
+    for script in ["preinst", "postinst", "prerm", "postrm"].into_iter().filter(|it| dpkg_file(it).exists()) {
+        files::copy(&dpkg_file(script), &control_directory.join(script), 0o755)?;
+    }
+    let listed = files::text(&dpkg_file("conffiles")).unwrap_or_default();
+    let conffiles: String = listed.split_inclusive('\n').filter(|line| Path::new(line.trim()).exists()).collect();
+    files::write(&control_directory.join("conffiles"), conffiles.as_bytes(), 0o644)?;
+    let fields =
+        "Package Version Architecture Maintainer Installed-Size Depends Recommends Section Priority Description";
+    let format: String = fields.split(' ').map(|field| format!("{field}: ${{{field}}}\\n")).collect();
+    let control = run(Command::new("dpkg-query").args(["--showformat", &format, "--show", "keelson"])).await?;
+    files::write(&control_directory.join("control"), control.as_bytes(), 0o644)?;
+    run(Command::new("dpkg-deb").args(["-Znone", "--root-owner-group", "--build"]).args([tree, package])).await?;
+    files::sync(package)?;
+    files::remove(tree)
+}

@@ -1,0 +1,149 @@
+//! Carries out one order on this machine, and undoes the change if the machine does not become healthy.
+//!
+//! The job's file says how far it has come. After a power cut the supervisor starts the job again, and it repeats its last step.
+
+use keelson_cli::{Error, Result, say};
+use keelson_supervisor::cluster::{Cluster, Layout};
+use keelson_supervisor::fleet::{self, Task};
+use keelson_supervisor::{files, machine};
+use serde::{Deserialize, Serialize};
+use tokio::process::Command;
+
+use super::protocol::{Action, Order, Outcome};
+use super::{installation, readiness};
+use crate::config::{self, shared};
+
+/// A change that is interrupted this often may be what brings the machine down.
+const MAX_ATTEMPTS: u32 = 6;
+const OUTCOME: &str = "outcome.json";
+
+#[derive(Serialize, Deserialize)]
+struct Job {
+    order: Order,
+    attempts: u32,
+    /// How to undo the change. It is set once the way back has been prepared.
+    undo: Option<Action>,
+    /// Why the change is being undone.
+    failure: Option<String>,
+}
+
+impl Job {
+    fn save(&self, layout: &Layout) -> Result<()> {
+        files::write(&Task::Apply.file(layout), &serde_json::to_vec(self).expect("a job is always JSON"), 0o600)
+    }
+}
+
+pub fn is_pending(layout: &Layout) -> bool {
+    Task::Apply.file(layout).exists()
+}
+
+pub fn last_outcome(layout: &Layout) -> Outcome {
+    files::json(&fleet::path(layout, OUTCOME)).unwrap_or_default()
+}
+
+/// Starts a job, unless the order is outdated or another server has delivered it.
+pub fn accept(layout: &Layout, order: Order) -> Result<()> {
+    let _alone = files::lock(&fleet::path(layout, "lock"))?;
+    if is_pending(layout) || order.turn <= last_outcome(layout).turn {
+        return Ok(());
+    }
+    Job { order, attempts: 0, undo: None, failure: None }.save(layout)?;
+    Task::Apply.start(layout)
+}
+
+pub async fn run(layout: &Layout) -> Result<()> {
+    let Some(_claim) = Task::Apply.claim(layout)? else { return Ok(()) };
+    let file = Task::Apply.file(layout);
+    // A damaged job is dropped, and the servers deliver its order again.
+    let job: Option<Job> = files::json_or_default(&file)?;
+    if let Some(mut job) = job.filter(|job| job.order.turn > last_outcome(layout).turn) {
+        let cluster = Cluster::demand(layout)?;
+        let error = carry_out(layout, &cluster, &mut job).await.err().map(|error| error.to_string());
+        say!("This machine's step of a rollout has ended: {}", error.as_deref().unwrap_or("it is healthy"));
+        let outcome = serde_json::to_vec(&Outcome { turn: job.order.turn, error }).expect("texts are always JSON");
+        // On a full disk, there is room for the outcome only after the clean-up.
+        let save = || files::write(&fleet::path(layout, OUTCOME), &outcome, 0o600);
+        let saved = save();
+        installation::clean_up(layout, &cluster)?;
+        saved.or_else(|_| save())?;
+    }
+    files::remove(&file)
+}
+
+async fn carry_out(layout: &Layout, cluster: &Cluster, job: &mut Job) -> Result<()> {
+    if job.undo.is_none() {
+        job.undo = prepare(layout, cluster, &job.order.action).await?;
+    }
+    let failure = match job.failure.clone() {
+        Some(failure) => failure,
+        None => match attempt(layout, cluster, job).await {
+            Ok(()) => return Ok(()),
+            Err(error) => error.to_string(),
+        },
+    };
+    job.failure = Some(failure.clone());
+    // A full disk must not keep the change from being undone.
+    let _ = job.save(layout);
+    if let Some(undo) = &job.undo
+        && let Err(error) = perform(layout, cluster, undo).await
+    {
+        return Err(Error::new(format!("{failure}; and after going back: {error}")));
+    }
+    Err(Error::new(failure))
+}
+
+async fn attempt(layout: &Layout, cluster: &Cluster, job: &mut Job) -> Result<()> {
+    job.attempts += 1;
+    if job.attempts > MAX_ATTEMPTS {
+        return Err(Error::new(format!("the change was interrupted {MAX_ATTEMPTS} times")));
+    }
+    job.save(layout)?;
+    perform(layout, cluster, &job.order.action).await
+}
+
+/// Does what can fail without a change to the machine, and returns the way back.
+async fn prepare(layout: &Layout, cluster: &Cluster, action: &Action) -> Result<Option<Action>> {
+    match action {
+        Action::Install { upgrade, package } => {
+            installation::prepare(layout, cluster, upgrade, package).await.map(|()| Some(Action::Uninstall))
+        }
+        Action::Configure { is_undo: false, .. } => {
+            Ok(Some(Action::Configure { bundle: shared::installed(layout)?, is_undo: true }))
+        }
+        Action::Configure { is_undo: true, .. } | Action::Uninstall => Ok(None),
+    }
+}
+
+async fn perform(layout: &Layout, cluster: &Cluster, action: &Action) -> Result<()> {
+    match action {
+        Action::Install { package, .. } => {
+            installation::install(layout, cluster, package).await?;
+            restart(layout, cluster, "upgrade").await?;
+            installation::confirm(layout, cluster)
+        }
+        Action::Uninstall if installation::current(layout, cluster).is_none() => Ok(()),
+        Action::Uninstall => {
+            installation::reinstall_previous(layout, cluster).await?;
+            restart(layout, cluster, "upgrade").await?;
+            installation::forget(layout)
+        }
+        Action::Configure { bundle, is_undo } => {
+            shared::install(layout, bundle.as_ref())?;
+            if *is_undo {
+                let _alone = files::lock(&layout.configuration())?;
+                config::store_without_fallback(layout, &mut Cluster::demand(layout)?)?;
+            }
+            restart(layout, cluster, "up").await
+        }
+    }
+}
+
+/// Runs the command that a person would type on this machine, and waits for the machine to be healthy.
+async fn restart(layout: &Layout, cluster: &Cluster, subcommand: &str) -> Result<()> {
+    let installed = installation::path_of(cluster, "keelson");
+    let keelson = if installed.exists() { installed } else { machine::this_binary()? };
+    let mut command = Command::new(keelson);
+    command.arg(subcommand).arg("--root").arg(layout.root()).arg("--binaries").arg(&cluster.binaries);
+    installation::run(command.env_remove("SUDO_USER")).await?;
+    readiness::wait_until_steady(layout).await
+}

@@ -1,0 +1,159 @@
+//! `status`, `logs`, `doctor` and `support` for other machines.
+//!
+//! Root on a server calls the machines itself. Anybody else asks the API server, which authorizes the query and has its supervisor
+//! run `keelson fleet query`. Nothing that comes this way can change a machine.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use futures::{Stream, StreamExt};
+use keelson_cli::remote::{self, Remote, keelson_path};
+use keelson_cli::{Error, Format, Result, output};
+use keelson_supervisor::cluster::{Cluster, Layout};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::machines;
+use super::overview::Overview;
+use super::protocol::{Connection, Inspection, Printed, Request, SMALL};
+
+const AT_ONCE: usize = 4;
+
+#[derive(Args)]
+#[group(id = "machines", multiple = false)]
+pub struct Selection {
+    /// Ask this machine of the cluster, with an administrator's kubeconfig or as root on a server
+    #[arg(long, value_name = "NAME")]
+    machine: Option<String>,
+    /// Ask all machines of the cluster in the same way
+    #[arg(long)]
+    cluster: bool,
+}
+
+impl Selection {
+    pub fn is_given(&self) -> bool {
+        self.cluster || self.machine.is_some()
+    }
+}
+
+// The flags of a command that otherwise takes no kubeconfig.
+#[derive(Args)]
+pub struct Elsewhere {
+    #[command(flatten)]
+    pub selection: Selection,
+    /// Kubeconfig for --machine and --cluster [default: the files in KUBECONFIG; for root, the cluster of this server; ~/.kube/config]
+    #[arg(long, value_name = "FILE", requires = "machines")]
+    kubeconfig: Option<PathBuf>,
+    /// Context of the kubeconfig [default: its current context]
+    #[arg(long, value_name = "NAME", requires = "machines")]
+    context: Option<String>,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+enum Query {
+    Overview,
+    Names,
+    Inspect(String, Inspection),
+}
+
+pub enum Route {
+    Direct(Layout),
+    Api(Box<Remote>),
+}
+
+impl Route {
+    /// `own` is the cluster on this machine, if that is the one which is meant.
+    pub async fn new(own: Option<Layout>, options: &remote::Options) -> Result<Route> {
+        match own.filter(|layout| matches!(Cluster::load(layout), Ok(Some(cluster)) if cluster.is_server())) {
+            Some(layout) => Ok(Route::Direct(layout)),
+            None => Ok(Route::Api(Box::new(Remote::connect(options).await?))),
+        }
+    }
+
+    async fn ask<T: DeserializeOwned>(&self, query: Query) -> Result<T> {
+        let response = match self {
+            Route::Direct(layout) => execute(layout, query).await?,
+            Route::Api(remote) => {
+                remote.get(&keelson_path("machines", &[("query", &json!(query).to_string())])).await?
+            }
+        };
+        serde_json::from_value(response).map_err(|error| Error::tried("read the response", error))
+    }
+
+    /// Yields the name of each selected machine with what it has printed.
+    pub async fn inspect(
+        &self,
+        selection: &Selection,
+        what: Inspection,
+    ) -> Result<impl Stream<Item = (String, Result<Printed>)>> {
+        let names: Vec<String> = match &selection.machine {
+            Some(name) => vec![name.clone()],
+            None => self.ask(Query::Names).await?,
+        };
+        let each = move |name: String| {
+            let query = Query::Inspect(name.clone(), what.clone());
+            async move { (name, self.ask(query).await) }
+        };
+        Ok(futures::stream::iter(names).map(each).buffered(AT_ONCE))
+    }
+}
+
+impl Elsewhere {
+    async fn route(&self, layout: Layout) -> Result<Route> {
+        let (kubeconfig, context) = (self.kubeconfig.clone(), self.context.clone());
+        let options = remote::Options { kubeconfig, context, ..remote::Options::default() };
+        Route::new(Some(layout).filter(|_| !options.names_a_cluster()), &options).await
+    }
+
+    pub async fn status(&self, layout: Layout, format: Format) -> Result<()> {
+        match self.selection.cluster {
+            true => self.route(layout).await?.ask::<Overview>(Query::Overview).await?.show(format),
+            false => self.show(layout, Inspection::Status { json: format == Format::Json }).await,
+        }
+    }
+
+    /// Prints what each machine prints, and fails if the command has failed on any.
+    pub async fn show(&self, layout: Layout, what: Inspection) -> Result<()> {
+        let route = self.route(layout).await?;
+        let (mut responses, mut failed) = (route.inspect(&self.selection, what).await?, Vec::new());
+        while let Some((name, response)) = responses.next().await {
+            let printed = match response {
+                Err(error) if self.selection.cluster => {
+                    Printed { succeeded: false, stdout: String::new(), stderr: error.to_string() }
+                }
+                response => response?,
+            };
+            // With its name before each line, no machine can speak for another.
+            let prefix = if self.selection.cluster { format!("{name} | ") } else { String::new() };
+            output::lines(printed.stdout.lines().map(|line| format!("{prefix}{line}")))?;
+            printed.stderr.lines().for_each(|line| output::warn(format_args!("{prefix}{line}")));
+            failed.extend((!printed.succeeded).then_some(name));
+        }
+        if failed.is_empty() {
+            Ok(())
+        } else {
+            Err(Error::new(format!("the command has failed on {}", failed.join(", "))))
+        }
+    }
+}
+
+async fn execute(layout: &Layout, query: Query) -> Result<Value> {
+    let cluster = Cluster::demand(layout)?;
+    match query {
+        Query::Overview => Ok(json!(Overview::collect(layout, &cluster).await?)),
+        Query::Names => Ok(machines::all(layout, &cluster).await?.into_iter().map(|machine| machine.name).collect()),
+        Query::Inspect(name, what) => {
+            let machine = machines::named(layout, &cluster, &name).await?;
+            Ok(json!(machine.call::<Printed>(layout, &Request::Inspect(what)).await?))
+        }
+    }
+}
+
+/// Responds to one query that this machine's API server has passed on.
+pub async fn respond(layout: &Layout) -> Result<()> {
+    let mut caller = Connection::from_standard_input()?;
+    let response = async { execute(layout, caller.receive(SMALL).await?).await }.await;
+    caller.respond(response).await
+}

@@ -1,0 +1,53 @@
+//! Whether this machine is healthy enough for a rollout to go on. Unlike `keelson status`, it ignores the other machines.
+
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::Node;
+use keelson_cli::remote::{Options, Remote};
+use keelson_cli::{Error, Result, in_time, retry};
+use keelson_supervisor::cluster::{Cluster, Layout, Part};
+use keelson_supervisor::store::Access;
+use keelson_supervisor::{api, machine, plan};
+
+use crate::host::health;
+
+const TIMEOUT: Duration = Duration::from_secs(10);
+const HEALTHY_WITHIN: Duration = Duration::from_secs(90);
+const STEADY_FOR: Duration = Duration::from_secs(5);
+const PAUSE: Duration = Duration::from_millis(500);
+
+/// Returns the IDs of the machine's processes if it is healthy.
+pub async fn check(layout: &Layout) -> Result<Vec<i32>> {
+    let cluster = Cluster::demand(layout)?;
+    let mut pids = Vec::new();
+    for process in plan::processes(&cluster, layout, &machine::facts()) {
+        let record = health::probe(layout, &process).await;
+        pids.push(record.map_err(|fault| Error::new(format!("{}: {fault}", process.name)))?.pid);
+    }
+    if cluster.has_store() && Access::own(layout)?.status(&cluster.client_url(0)).await?.leader == 0 {
+        return Err(Error::new("its store member knows no leader"));
+    }
+    if cluster.is_server() {
+        let admin =
+            Remote::connect(&Options { kubeconfig: Some(layout.kubeconfig("admin")), ..Options::default() }).await?;
+        let namespace = admin.get::<serde_json::Value>("/api/v1/namespaces/kube-system");
+        in_time("use the API as the administrator", TIMEOUT, namespace).await?;
+    }
+    // With another CNI plugin, a node may wait for the very manifests that a rollout brings.
+    for name in cluster.node_names().iter().filter(|_| cluster.networking.has(Part::Cni)) {
+        if !api::is_ready(&in_time("read its Node", TIMEOUT, api::client(layout)?.all::<Node>().get(name)).await?) {
+            return Err(Error::new(format!("the node {name} is not Ready")));
+        }
+    }
+    Ok(pids)
+}
+
+/// Waits until the machine is healthy twice with the same processes, because one may fail only at its first real work.
+pub async fn wait_until_steady(layout: &Layout) -> Result<()> {
+    let attempt = async || {
+        let before = check(layout).await?;
+        tokio::time::sleep(STEADY_FOR).await;
+        if check(layout).await? == before { Ok(()) } else { Err(Error::new("a process keeps restarting")) }
+    };
+    retry(HEALTHY_WITHIN, PAUSE, attempt).await
+}

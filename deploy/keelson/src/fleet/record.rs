@@ -1,0 +1,120 @@
+//! The rollouts and the shared settings in the store. Both are sealed, and outside of what the API serves, so no setting of the API
+//! server stands between an administrator and them.
+
+use std::io::{Read, Write};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use keelson_cli::{Error, Result};
+use keelson_supervisor::cluster::{Cluster, Layout};
+use keelson_supervisor::keys::sealing_secret;
+use keelson_supervisor::store::{SealedKey, key};
+use serde::{Deserialize, Serialize};
+
+use super::machines::Role;
+use super::plan::Rollout;
+use crate::config::shared::{self, Bundle, OptOut, Settings};
+
+const ROLLOUTS: SealedKey = SealedKey { key: "/keelson/rollouts", what: "the rollouts" };
+/// In base64 this still fits into one request to the store.
+const MAX_COMPRESSED_BYTES: usize = 1 << 20;
+
+/// The last rollout of each kind. Only one of them has a turn at a time.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Record {
+    incarnation: u64,
+    pub upgrade: Option<Rollout>,
+    pub settings: Option<Rollout>,
+    #[serde(skip)]
+    pub revision: i64,
+}
+
+impl Record {
+    pub async fn read(layout: &Layout, cluster: &Cluster) -> Result<Record> {
+        let (stored, revision) = ROLLOUTS.read(layout, &sealing_secret(layout)?).await?;
+        let mut record = Record { revision, ..stored.unwrap_or_default() };
+        if record.incarnation != cluster.incarnation {
+            // Each upgrade takes a backup, and whoever restores that one does not want the upgrade to go on.
+            (record.incarnation, record.upgrade) = (cluster.incarnation, None);
+            record.settings.iter_mut().for_each(Rollout::forget_progress);
+        }
+        Ok(record)
+    }
+
+    /// Returns false if somebody else has written the record since it was read.
+    pub async fn write(&self, layout: &Layout) -> Result<bool> {
+        Ok(ROLLOUTS.write(layout, &sealing_secret(layout)?, self, self.revision).await?.is_some())
+    }
+
+    /// The upgrade comes first, because settings may need the new version.
+    pub fn rollouts(&self) -> impl Iterator<Item = &Rollout> {
+        self.upgrade.iter().chain(&self.settings)
+    }
+
+    pub fn rollouts_mut(&mut self) -> impl Iterator<Item = &mut Rollout> {
+        self.upgrade.iter_mut().chain(&mut self.settings)
+    }
+
+    pub fn settings_revision(&self) -> Option<&String> {
+        self.settings.as_ref()?.settings()
+    }
+}
+
+fn key_of(revision: &str) -> String {
+    format!("/keelson/settings/{revision}")
+}
+
+fn sealed(key: &str) -> SealedKey<'_> {
+    SealedKey { key, what: "the shared settings" }
+}
+
+pub async fn write_settings(layout: &Layout, revision: &str, settings: &Settings) -> Result<()> {
+    let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::default());
+    let json = serde_json::to_vec(settings).expect("texts are always JSON");
+    let compressed = encoder.write_all(&json).and_then(|()| encoder.finish()).expect("a vector takes all bytes");
+    if compressed.len() > MAX_COMPRESSED_BYTES {
+        return Err(Error::new(format!("compressed, the settings have more than {} MiB", MAX_COMPRESSED_BYTES >> 20))
+            .hint("apply the large manifests with kubectl"));
+    }
+    sealed(&key_of(revision)).write(layout, &sealing_secret(layout)?, &STANDARD.encode(compressed), 0).await.map(drop)
+}
+
+/// Without a revision, the settings are empty.
+pub async fn read_settings(layout: &Layout, revision: Option<&String>) -> Result<Settings> {
+    let Some(revision) = revision else { return Ok(Settings::default()) };
+    let (stored, _) = sealed(&key_of(revision)).read::<String>(layout, &sealing_secret(layout)?).await?;
+    let decode = |text: String| {
+        let mut json = Vec::new();
+        flate2::read::GzDecoder::new(&STANDARD.decode(text).ok()?[..]).read_to_end(&mut json).ok()?;
+        serde_json::from_slice(&json).ok()
+    };
+    stored.and_then(decode).ok_or_else(|| Error::new(format!("the store has no shared settings {revision}")))
+}
+
+pub async fn delete_settings(layout: &Layout, revision: &str) -> Result<()> {
+    key::delete(layout, &key_of(revision), "delete earlier shared settings").await
+}
+
+/// Returns the part of the settings that a machine of this role may have.
+pub async fn bundle(layout: &Layout, revision: Option<&String>, role: Role) -> Result<Option<Bundle>> {
+    let settings = read_settings(layout, revision).await?;
+    let files = match role {
+        Role::Server => settings.servers,
+        Role::Witness => settings.witnesses,
+        Role::Worker => settings.workers,
+    };
+    Ok(revision.cloned().map(|revision| Bundle { revision, files }))
+}
+
+/// Gives a server that joins the shared settings, so that it never serves without the others' authorization or audit policy.
+pub async fn fetch_settings(layout: &Layout, cluster: &mut Cluster) -> Result<()> {
+    if shared::opt_outs(layout, cluster)?.contains(&OptOut::Settings) {
+        return Ok(());
+    }
+    let record = Record::read(layout, cluster).await?;
+    if record.settings_revision() == shared::revision(layout).as_ref() {
+        return Ok(());
+    }
+    shared::install(layout, bundle(layout, record.settings_revision(), Role::Server).await?.as_ref())?;
+    crate::config::store_without_fallback(layout, cluster)
+}

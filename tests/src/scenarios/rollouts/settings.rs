@@ -1,0 +1,79 @@
+//! Settings are applied once, reach machines that join later, and can always be undone. An administrator sees every machine.
+
+use super::{pod_limits, write};
+use crate::harness::{Fleet, Machine, Result, eventually, program};
+use crate::scenarios::machines::{refused, until};
+use crate::scenarios::operations::{assert_refused, path};
+
+const TOKEN: &str = "a-token-for-servers-only";
+const SETTINGS: &str = "apiserver: {token-auth-file: tokens.csv}\nnodeagent: {max-pods: 50}\n";
+
+fn apply(server: &Machine, config: &str) -> Result<String> {
+    write(server, "settings/config.yaml", config)?;
+    wait_for_rest(server)?;
+    server.keelson("config", &["apply", &path(server, "settings")])
+}
+
+/// Waits until no machine is catching up.
+fn wait_for_rest(server: &Machine) -> Result<()> {
+    eventually("all machines rest", || match server.keelson("status", &["--cluster"])? {
+        status if ["changing", "under way", "passed over"].iter().any(|it| status.contains(it)) => Err(status.into()),
+        _ => Ok(()),
+    })
+}
+
+pub fn story(_: &Fleet, [alpha, beta, worker]: &mut [Machine; 3]) -> Result<()> {
+    alpha.start("up --node-name=alpha")?;
+    write(alpha, "settings/tokens.csv", &format!("{TOKEN},ada,1\n"))?;
+    write(alpha, "settings/manifests/shop.yaml", "{apiVersion: v1, kind: Namespace, metadata: {name: shop}}")?;
+    apply(alpha, SETTINGS)?;
+    eventually("the manifest is applied", || alpha.kubectl("get namespace shop"))?;
+
+    write(beta, "etc/keelson/config.yaml", "nodeagent: {max-pods: 70}\nscheduler: {v: 3}")?;
+    beta.join(alpha, "server")?;
+    assert!(beta.keelson("config", &[])?.contains("cluster-settings/tokens.csv"), "a server starts with the settings");
+    worker.join(alpha, "worker")?;
+    until(1, "alpha=50 beta=70 worker=50", || pod_limits(alpha))?;
+    worker.shell(&format!("! grep -r -e {TOKEN} -e shop {}", path(worker, "etc/keelson/cluster-settings")))?;
+    until(1, "scheduler.v differs: one value on beta; unset on alpha", || alpha.keelson("status", &[]))?;
+    wait_for_rest(alpha)?;
+    from_a_kubeconfig(alpha)?;
+
+    // The servers take these settings. The worker's own file has no flag that hides their mistake.
+    for server in [&alpha, &beta] {
+        write(server, "etc/keelson/config.yaml.d/own.yaml", "nodeproxy: {no-such-flag: null}")?;
+    }
+    refused(apply(alpha, "nodeagent: {max-pods: 40}\nnodeproxy: {no-such-flag: 1}"), "gone back, because worker");
+    until(1, "alpha=50 beta=70 worker=50", || pod_limits(alpha))?;
+
+    apply(alpha, &SETTINGS.replace("50", "60"))?;
+    std::fs::remove_file(path(alpha, "settings/manifests/shop.yaml"))?;
+    refused(apply(alpha, SETTINGS), "manifests/shop.yaml");
+    beta.keelson("config", &["export", &path(beta, "exported")])?;
+    assert!(std::fs::read_to_string(path(beta, "exported/config.yaml"))?.contains("max-pods: 60"));
+    beta.keelson("config", &["undo"])?;
+    until(1, "alpha=50 beta=70 worker=50", || pod_limits(alpha))
+}
+
+fn from_a_kubeconfig(server: &Machine) -> Result<()> {
+    write(server, "admin", &server.keelson("kubeconfig", &[])?)?;
+    write(server, "tenant", &server.keelson("kubeconfig", &["--user=tenant"])?)?;
+    server.kubectl("create clusterrolebinding tenant --user=tenant --clusterrole=admin")?;
+    let keelson = |user: &str, words: &str| {
+        let (binary, nowhere, kubeconfig) = (program("keelson")?, path(server, "nowhere"), path(server, user));
+        server.shell(&format!("KEELSON_ROOT={nowhere} '{}' {words} --kubeconfig={kubeconfig}", binary.display()))
+    };
+    assert_refused(keelson("tenant", "logs --machine=worker"), "forbidden");
+    until(1, "max-pods differs: one value on alpha, worker; one value on beta", || {
+        keelson("admin", "status --cluster")
+    })?;
+    until(1, "nodeagent-worker", || keelson("admin", "status --machine=worker"))?;
+    let logs = keelson("admin", "logs nodeagent --tail=1 --cluster")?;
+    assert_eq!(Vec::from_iter(logs.lines().filter_map(|line| line.split(" | ").next())), ["alpha", "beta", "worker"]);
+    let archive = path(server, "support.tar.gz");
+    keelson("admin", &format!("support {archive} --machine=worker"))?;
+    assert!(
+        server.shell(&format!("tar -xzOf {archive} --wildcards '*/machines/worker/doctor.txt'"))?.contains("cgroup")
+    );
+    Ok(())
+}
