@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use k8s_openapi::api::core::v1::Node;
-use keelson_cli::{Error, Result, in_time};
+use keelson_cli::{Error, Result, in_time, retry};
 use keelson_supervisor::cluster::{self, Cluster, Layout, Server};
 use keelson_supervisor::fleet::channel::{self, Peer};
 use keelson_supervisor::store::{Access, is_witness};
@@ -20,6 +20,8 @@ use serde::{Deserialize, Serialize};
 use super::package::Package;
 use super::protocol::{Connection, LARGE, Report, Request, SMALL, Transfer};
 
+/// A machine counts as off or unhealthy only after this long, because a busy one may miss a single check.
+pub const GRACE: Duration = Duration::from_secs(20);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
 const REPORT_TIMEOUT: Duration = Duration::from_secs(20);
 const AT_ONCE: usize = 64;
@@ -108,7 +110,8 @@ pub async fn require_healthy(layout: &Layout, voters: &[Machine]) -> Result<Vec<
         Ok(Report { is_busy: true, .. }) => Err(Error::new(format!("{} is being changed", machine.name))),
         other => other,
     };
-    let checked: Result<_> = voters.iter().zip(reports(layout, voters).await).map(check).collect();
+    let attempt = async || voters.iter().zip(reports(layout, voters).await).map(check).collect::<Result<_>>();
+    let checked = retry(GRACE, GRACE / 20, attempt).await;
     checked.map_err(|error| error.hint("all servers must be healthy: see `keelson status --cluster`"))
 }
 

@@ -92,7 +92,7 @@ async fn reboot(layout: &Layout, cluster: &Cluster, machine: &Machine, options: 
         others.retain(|other| other.name != machine.name);
         machines::require_healthy(layout, &others).await
     };
-    retry(TIMEOUT, POLL, &check_others).await?;
+    check_others().await?;
     // The pods of the only machine have nowhere to go, and start again after the boot.
     if api::nodes(&client).await?.len() > nodes.len() {
         for node in &nodes {
@@ -100,7 +100,7 @@ async fn reboot(layout: &Layout, cluster: &Cluster, machine: &Machine, options: 
             let means = if options.no_surge { Means::Evict } else { Means::Surge };
             drain::drain(&client, node, means, Volumes::Stay, options.timeout, |state| say!("  {state}")).await?;
         }
-        retry(TIMEOUT, POLL, &check_others).await?;
+        check_others().await?;
     }
     let boot = machine.report(layout).await?.boot;
     if is_own {

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::machines::Machine;
+use super::machines::{GRACE, Machine};
 use super::package::{self, Package};
 use super::protocol::Report;
 use crate::config::shared::OptOut;
@@ -230,7 +230,8 @@ impl Rollout {
         let mut next = Vec::new();
         for index in self.pending() {
             let machine = &self.entries[index].machine;
-            match self.state_without_a_turn(machine, reports.get(&machine.name)) {
+            match self.state_without_a_turn(machine, reports.get(&machine.name), stalled) {
+                Some(State::Waiting) => return,
                 Some(state) => self.entries[index].state = state,
                 None => next.push(index),
             }
@@ -251,10 +252,12 @@ impl Rollout {
     }
 
     /// Returns the new state of a pending machine that needs no turn, or cannot have one now.
-    fn state_without_a_turn(&self, machine: &Machine, report: Option<&Report>) -> Option<State> {
+    fn state_without_a_turn(&self, machine: &Machine, report: Option<&Report>, stalled: Duration) -> Option<State> {
         // Going forward, the rollout waits for a server, so that no worker gets ahead of it.
         let can_skip = !machine.is_voter() || self.is_back || self.is_finished;
-        let skip = |reason: &str| can_skip.then(|| State::Behind(reason.to_owned()));
+        let has_time = !self.is_finished && stalled < GRACE;
+        let skip =
+            |reason: &str| can_skip.then(|| if has_time { State::Waiting } else { State::Behind(reason.to_owned()) });
         let Some(report) = report else { return skip(SILENT) };
         if report.is_busy {
             return skip("is busy");

@@ -117,6 +117,16 @@ fn a_worker_catches_up_and_its_late_failure_is_its_own() {
 }
 
 #[test]
+fn a_worker_that_misses_one_check_is_not_left_behind() {
+    let mut simulation = Simulation::new(upgrade());
+    simulation.run(6);
+    simulation.off = vec!["d".into(), "e".into()];
+    simulation.step();
+    simulation.off.clear();
+    assert_eq!(simulation.run(50), "d ef gh");
+}
+
+#[test]
 fn a_new_machine_gets_the_settings_and_keeps_its_version() {
     for (change, turns) in [(settings(), "i"), (upgrade(), "")] {
         let mut simulation = Simulation::new(change);
