@@ -12,7 +12,7 @@ use super::indices;
 use super::layout::Map;
 use crate::services::frontend::{Frontend, Route};
 
-/// What is to be written, together.
+/// What is to be written.
 #[derive(Debug, Default)]
 pub struct Changes {
     pub new_chains: Vec<Choice>,

@@ -58,7 +58,8 @@ impl Kernel {
         // Without `found`, one transaction replaces the table, so that no packet finds it missing.
         let mut write = |found: Option<Found>, clients: Vec<Element>| {
             let mut batch = Batch::default();
-            if found.is_none() {
+            let replaces_table = found.is_none();
+            if replaces_table {
                 batch.clear_table(&layout.table);
             }
             let (installed, changes) = Installed::from_found(
@@ -68,7 +69,14 @@ impl Kernel {
             );
             layout.lay_out(&mut batch);
             batch.add_elements(&layout.table, &layout.affinity, clients);
-            self.write(connection, &changes, batch).map(|()| installed)
+            if replaces_table {
+                self.add_chains(&mut batch, &changes);
+                self.switch_elements(&mut batch, &changes);
+                connection.commit(&batch)?;
+            } else {
+                self.write(connection, &changes, batch)?;
+            }
+            Ok::<_, Error>(installed)
         };
         let written = if dump::describes_differently(&layout.table, &layout.sets)? {
             tracing::info!("replacing the table of a saved ruleset or of another version");
@@ -129,12 +137,27 @@ impl Kernel {
         Ok(changed)
     }
 
-    /// New chains before what leads to them, old ones after.
+    /// Commits `batch` with the new chains, and then the elements that lead to them.
+    ///
+    /// A packet keeps the generation of rules with which it entered `nft_do_chain`, but looks elements up in the current one.
+    /// With a single transaction it could follow a new element into a chain that is still empty for it, and stay untranslated.
     fn write(&self, connection: &mut Connection, changes: &Changes, mut batch: Batch) -> Result<(), Error> {
-        let layout = &self.layout;
+        self.add_chains(&mut batch, changes);
+        connection.commit(&batch)?;
+        let mut batch = Batch::default();
+        self.switch_elements(&mut batch, changes);
+        connection.commit(&batch)
+    }
+
+    fn add_chains(&self, batch: &mut Batch, changes: &Changes) {
         for chain in &changes.new_chains {
-            layout.add_choice(&mut batch, chain);
+            self.layout.add_choice(batch, chain);
         }
+    }
+
+    /// Also deletes the chains to which no element leads afterwards.
+    fn switch_elements(&self, batch: &mut Batch, changes: &Changes) {
+        let layout = &self.layout;
         let of = |list: &[(Map, _, Content)], map| {
             let matching = list.iter().filter(move |(other, ..)| *other == map);
             matching.map(|(_, key, content)| element(key, content)).collect::<Vec<_>>()
@@ -148,7 +171,6 @@ impl Kernel {
             batch.flush_chain(&layout.table, &name);
             batch.delete_chain(&layout.table, &name);
         }
-        connection.commit(&batch)
     }
 
     /// Takes from clients the endpoints that are gone.

@@ -214,6 +214,31 @@ fn who_tries_to_reach_an_endpoint_that_is_gone_is_sent_elsewhere(ip: IpVersion) 
     assert_eq!(client.join().expect("no panic").expect("a response"), "a answers 10.244.0.1");
 }
 
+/// Each change leads the node port to a new chain. A packet that is not translated reaches the node itself, which refuses it.
+#[test]
+fn no_connection_is_refused_while_the_number_of_endpoints_changes() {
+    let (network, ip) = (Network::new(true), IpVersion::V4);
+    let node_port = move |numbers: &[u8]| Route { cluster_ip: false, ..route(pods(ip, numbers)) };
+    let Tables { mut kernels, mut connection, .. } = serve(ip, &network, &[(NODE_PORT, node_port(&[5]))]);
+    let change = move || {
+        for numbers in [&[5, 6][..], &[5]].repeat(2000) {
+            let routes = [(frontend(ip, NODE_PORT), Some(node_port(numbers)))];
+            kernels[0].change(&mut connection, routes).expect("written");
+        }
+    };
+    let writer = network.node.run(|| std::thread::spawn(change));
+    network.outside.run(move || {
+        while !writer.is_finished() {
+            // A real client repeats a SYN that was dropped. This one does not wait for that.
+            if let Err(error) = TcpStream::connect_timeout(&ip.socket(NODE_PORT), Duration::from_millis(1)) {
+                assert_eq!(error.kind(), ErrorKind::TimedOut);
+            }
+        }
+        writer.join().expect("no panic");
+    });
+    assert_eq!(network.b.run(move || connect(ip, NODE_PORT)).expect("a response"), "a answers 10.244.0.6");
+}
+
 fn a_restart_loses_no_connection_and_a_flush_is_repaired(ip: IpVersion) {
     let network = Network::new(true);
     let routes = [(WEB, route(pods(ip, &[5]))), ("10.96.0.2:80", route(pods(ip, &[5, 6])))];
