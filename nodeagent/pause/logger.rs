@@ -5,7 +5,8 @@
 //!
 //! Descriptors: 3 is stdout, 4 is stderr, 5 is closed when it is ready. Arguments are pairs: `path FILE`,
 //! `bytes N` and `files N` (rotate at N bytes, keep N files: FILE, FILE.1, …), `partial 1` (a terminal: write what
-//! there is without waiting for the end of the line).
+//! there is without waiting for the end of the line), `unstarted MARK` (drop the output while the file MARK exists: it comes from the OCI
+//! runtime, whose errors may quote a Secret).
 //!
 //! It ends when both outputs have ended, or on SIGTERM after taking what is in the pipes. A full disk loses lines and
 //! never stops the container. A file that was deleted, moved or truncated is noticed before the next write, and made anew
@@ -45,6 +46,8 @@ struct Log {
     size: u64,
     max_bytes: u64,
     max_files: u64,
+    /// `None` once the container has started.
+    unstarted_mark: Option<&'static CStr>,
 }
 
 static mut STREAMS: [Stream; 2] = [
@@ -59,6 +62,7 @@ static mut LOG: Log = Log {
     size: 0,
     max_bytes: 0,
     max_files: 1,
+    unstarted_mark: None,
 };
 static mut CHUNK: [u8; 8 * 1024] = [0; 8 * 1024];
 
@@ -73,6 +77,7 @@ fn run(arguments: sys::Arguments) -> i32 {
             b"path" => log.set_path(value.to_bytes()),
             b"bytes" => log.max_bytes = number(value.to_bytes()),
             b"files" => log.max_files = number(value.to_bytes()),
+            b"unstarted" => log.unstarted_mark = Some(value),
             b"partial" => partial = value.to_bytes() == b"1",
             _ => {}
         }
@@ -129,8 +134,12 @@ impl Stream {
                 }
                 _ => {}
             }
-            log.check();
-            self.take(log, &chunk[..count as usize]);
+            // The mark is looked for after the read, so nothing that the container itself wrote is dropped.
+            log.unstarted_mark = log.unstarted_mark.filter(|mark| sys::Status::of_path(mark).is_some());
+            if log.unstarted_mark.is_none() {
+                log.check();
+                self.take(log, &chunk[..count as usize]);
+            }
             if partial && self.length > 0 {
                 self.emit(log, b'P');
             }

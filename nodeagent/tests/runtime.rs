@@ -156,6 +156,7 @@ async fn containers_end_in_all_ways() {
     root.security = Security { run_as_non_root: true, ..Security::default() };
     let refused = runtime.create_container(&sandbox, &root).await;
     assert!(matches!(refused, Err(Error::RunAsNonRoot)));
+    assert_eq!(log_text(&failed), "", "the runtime's error may quote a Secret");
     runtime.remove_sandbox(&sandbox.id).await.expect("remove");
 }
 

@@ -55,7 +55,7 @@ pub fn streams(options: &Options, logger: &Path, id: &str, record: &ContainerRec
         let _ = fs::create_dir_all(directory);
     }
     if !has_fifos(record) {
-        let uri = binary_uri(logger, &arguments(options, record));
+        let uri = binary_uri(logger, &arguments(options, id, record));
         let stdin =
             if record.stdin { fifo(&directory(options, id), "stdin")?.display().to_string() } else { String::new() };
         let stderr = if record.tty { String::new() } else { uri.clone() };
@@ -68,7 +68,7 @@ pub fn streams(options: &Options, logger: &Path, id: &str, record: &ContainerRec
         how(&stdout).and_then(|first| Ok([first, how(&stderr)?])).map_err(Error::io("opening the pipes in", &directory))
     };
     let _writers = open(open_both_ends)?.into();
-    start_logger(options, logger, record, &open(open_reader)?).map_err(Error::io("starting", logger))?;
+    start_logger(options, logger, id, record, &open(open_reader)?).map_err(Error::io("starting", logger))?;
     let text = |path: PathBuf| path.display().to_string();
     Ok(Streams { stdin: text(stdin), stdout: text(stdout), stderr: text(stderr), _writers })
 }
@@ -159,11 +159,12 @@ pub fn fifo(directory: &Path, name: &str) -> Result<PathBuf, Error> {
     }
 }
 
-fn arguments(options: &Options, record: &ContainerRecord) -> Vec<(&'static str, String)> {
+fn arguments(options: &Options, id: &str, record: &ContainerRecord) -> Vec<(&'static str, String)> {
     vec![
         ("path", record.log_path.display().to_string()),
         ("bytes", options.log_max_bytes.to_string()),
         ("files", options.log_max_files.to_string()),
+        ("unstarted", unstarted_mark(options, id).display().to_string()),
         // Who attaches to it is to see the prompt that has no end of line yet.
         ("partial", if record.tty || record.stdin { "1" } else { "0" }.to_string()),
     ]
@@ -178,12 +179,13 @@ fn binary_uri(logger: &Path, arguments: &[(&str, String)]) -> String {
 pub(super) fn start_logger(
     options: &Options,
     logger: &Path,
+    id: &str,
     record: &ContainerRecord,
     pipes: &[File; 2],
 ) -> io::Result<tokio::process::Child> {
     let numbers = pipes.each_ref().map(File::as_raw_fd);
     let mut command = tokio::process::Command::new(logger);
-    for (key, value) in arguments(options, record) {
+    for (key, value) in arguments(options, id, record) {
         command.arg(key).arg(value);
     }
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());

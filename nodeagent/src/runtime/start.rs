@@ -105,7 +105,7 @@ impl Runtime {
     async fn fail_start(&self, id: &str, row: &Row, error: Error, redaction: &Redaction) -> Result<Container, Error> {
         let (now, message) = (SystemTime::now(), redaction.apply(&error.to_string()));
         let quotes_secret = message != error.to_string();
-        // The runtime has also written its error to the container's standard error.
+        // The runtime has also written its error to the logger, which drops it only until the container is removed.
         if quotes_secret && let Err(error) = logs::discard(&row.record) {
             tracing::warn!(container = id, %error, "cannot empty the log of a container that did not start");
         }

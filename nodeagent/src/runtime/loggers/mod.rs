@@ -136,7 +136,8 @@ impl Runtime {
             if !is_needed {
                 return Ok(());
             }
-            let child = logs::start_logger(&self.inner.options, &self.inner.logger, &row.record, &pipes);
+            let child =
+                logs::start_logger(&self.inner.options, &self.inner.logger, &row.container.id, &row.record, &pipes);
             let error = child.as_ref().err().map(ToString::to_string);
             tracing::warn!(container = row.container.id, error, "a container's logger has ended; starting another");
             logger = child.ok().map(|child| Logger::of_child(child, &self.inner.logger)).transpose()?;
