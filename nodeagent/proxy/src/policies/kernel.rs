@@ -17,6 +17,8 @@ use super::{frame, translate};
 pub const TABLE: &str = "keelson-policies";
 /// Both IP families have their tables for bridges in the same family of nftables.
 pub const BRIDGE_TABLE_OF_IPV6: &str = "keelson-policies6";
+/// A copy that filters while a table is replaced.
+pub const INTERIM_TABLE: &str = "keelson-policies-interim";
 
 /// The tables of one IP family.
 pub struct Kernel {
@@ -80,23 +82,50 @@ impl Kernel {
         self.written = None;
     }
 
+    /// One transaction is not enough to replace a table. A packet takes the current generation anew at each base chain, so it could
+    /// pass the new chain before the commit and the old one after it, and find both empty.
     fn write_whole(&self, ruleset: &Ruleset) -> Result<Vec<Table>, Error> {
-        let mut batch = Batch::default();
-        let mut tables = Vec::new();
-        for table in tables_of(self.version) {
-            if exists(&table)? {
-                batch.delete_table(&table);
+        let tables = tables_of(self.version);
+        let interim = tables.each_ref().map(|table| Table::new(table.family, INTERIM_TABLE));
+        let needs_interim = !ruleset.is_empty() && exists(&tables[0])?;
+        if needs_interim {
+            self.replace(&interim, ruleset)?;
+            wait_for_packets();
+        }
+        let written = self.replace(&tables, ruleset)?;
+        if needs_interim {
+            wait_for_packets();
+        }
+        // An earlier process may have left its copy behind.
+        self.replace(&interim, &Ruleset::default())?;
+        Ok(written)
+    }
+
+    /// Deletes the tables, and writes and returns those that the ruleset needs.
+    fn replace(&self, tables: &[Table], ruleset: &Ruleset) -> Result<Vec<Table>, Error> {
+        let (mut batch, mut written) = (Batch::default(), Vec::new());
+        for table in tables {
+            if exists(table)? {
+                batch.delete_table(table);
             }
             let is_needed = table.family != Family::Bridge || !self.version.sees_bridged_packets();
             if !ruleset.is_empty() && is_needed {
-                frame::write(&mut batch, &table, self.version, &self.name_servers);
-                write_difference(&mut batch, &table, self.version, &Ruleset::default(), ruleset);
-                tables.push(table);
+                frame::write(&mut batch, table, self.version, &self.name_servers);
+                write_difference(&mut batch, table, self.version, &Ruleset::default(), ruleset);
+                written.push(table.clone());
             }
         }
         batch.commit()?;
-        Ok(tables)
+        Ok(written)
     }
+}
+
+/// Waits for an RCU grace period, after which no packet is left in a hook that it entered before the last commit.
+///
+/// A kernel with `nohz_full` refuses. There a packet would still have to stall across two commits to pass.
+fn wait_for_packets() {
+    // SAFETY: the call takes no pointer.
+    unsafe { libc::syscall(libc::SYS_membarrier, libc::MEMBARRIER_CMD_GLOBAL, 0, 0) };
 }
 
 pub fn tables_of(version: IpVersion) -> [Table; 2] {

@@ -23,4 +23,4 @@ pub use gate::pass_all;
 pub use gateways::MARK as GATEWAY_MARK;
 pub use kernel::{exists, tables_of};
 
-pub const TABLES: [&str; 3] = [kernel::TABLE, kernel::BRIDGE_TABLE_OF_IPV6, bridge_ports::TABLE];
+pub const TABLES: [&str; 4] = [kernel::TABLE, kernel::BRIDGE_TABLE_OF_IPV6, kernel::INTERIM_TABLE, bridge_ports::TABLE];

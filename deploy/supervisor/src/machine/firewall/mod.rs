@@ -19,13 +19,14 @@ use openings::Closed;
 pub use openings::{foreign_rules, has_legacy};
 
 /// What the CNI plugin, the agent and the proxy put into the network where they run; a node's namespace takes its own with it.
-const NODE_TABLES: [&str; 7] = [
+const NODE_TABLES: [&str; 8] = [
     "keelson-cni",
     "keelson-dns",
     "keelson-fenced",
     "keelson-services",
     "keelson-policies",
     "keelson-policies6",
+    "keelson-policies-interim",
     "keelson-pod-ports",
 ];
 const FAMILIES: [&str; 3] = ["ip", "ip6", "bridge"];

@@ -1,6 +1,6 @@
 //! The rules against the real kernel: three pods on a bridge, in network namespaces of the test's own. Needs root.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::net::{SocketAddr, SocketAddrV6, TcpListener, TcpStream, UdpSocket};
 use std::os::fd::AsRawFd as _;
@@ -262,6 +262,31 @@ fn pods_on_a_bridge_that_does_not(version: IpVersion) {
 }
 
 in_both_families!(pods_on_a_bridge_that_asks_ip, pods_on_a_bridge_that_does_not);
+
+/// Each start of the proxy replaces the tables.
+#[test]
+fn no_packet_passes_while_the_tables_are_replaced() {
+    for bridges_ask_ip in [true, false] {
+        let mut node = Node::new(IpVersion::V4, bridges_ask_ip);
+        node.apply("ingress", pod("0"));
+        let tables = BTreeSet::from_iter(node.tables());
+        let [server, client] = [0, 1].map(|pod| node.pods[pod].run(|| UdpSocket::bind("0.0.0.0:53").expect("bind")));
+        thread::scope(|scope| {
+            let restarts = scope.spawn(|| {
+                for _ in 0..100 {
+                    node.kernels[0].forget();
+                    node.write();
+                }
+            });
+            while !restarts.is_finished() {
+                client.send_to(b"?", (address(IpVersion::V4, 0), 53)).expect("sent");
+            }
+        });
+        server.set_read_timeout(Some(SILENCE)).expect("a timeout");
+        assert_eq!(std::iter::from_fn(|| server.recv(&mut [0]).ok()).count(), 0);
+        assert_eq!(BTreeSet::from_iter(node.tables()), tables);
+    }
+}
 
 #[test]
 fn no_other_ipv6_address_leads_past_a_policy() {
