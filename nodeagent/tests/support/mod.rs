@@ -325,21 +325,25 @@ pub fn busybox() -> TestImage {
     })
     .to_string()
     .into_bytes();
-    let manifest = json!({
-        "schemaVersion": 2, "mediaType": "application/vnd.oci.image.manifest.v1+json",
-        "config": {
-            "mediaType": "application/vnd.oci.image.config.v1+json", "digest": digest(&config), "size": config.len(),
-        },
-        "layers": [{
-            "mediaType": "application/vnd.oci.image.layer.v1.tar", "digest": digest(&layer), "size": layer.len(),
-        }],
-    })
-    .to_string()
-    .into_bytes();
-    TestImage { layer, config, manifest }
+    TestImage::new(layer, config)
 }
 
 impl TestImage {
+    pub fn new(layer: Vec<u8>, config: Vec<u8>) -> TestImage {
+        let manifest = json!({
+            "schemaVersion": 2, "mediaType": "application/vnd.oci.image.manifest.v1+json",
+            "config": {
+                "mediaType": "application/vnd.oci.image.config.v1+json", "digest": digest(&config), "size": config.len(),
+            },
+            "layers": [{
+                "mediaType": "application/vnd.oci.image.layer.v1.tar", "digest": digest(&layer), "size": layer.len(),
+            }],
+        })
+        .to_string()
+        .into_bytes();
+        TestImage { layer, config, manifest }
+    }
+
     /// As an OCI layout in a tar.
     pub fn archive(&self, name: &str) -> Vec<u8> {
         let index = json!({
@@ -366,7 +370,7 @@ impl TestImage {
 pub struct Registry {
     child: Child,
     pub host: String,
-    _directory: tempfile::TempDir,
+    directory: tempfile::TempDir,
 }
 
 impl Registry {
@@ -395,7 +399,23 @@ impl Registry {
             .spawn()
             .expect("start docker-registry");
         keelson_wait::blocking("the registry listens", || std::net::TcpStream::connect(&host).is_ok());
-        Registry { child, host, _directory: directory }
+        Registry { child, host, directory }
+    }
+
+    /// From now on the registry sends other bytes for this blob.
+    pub fn spoil(&self, blob: &[u8]) {
+        let hex = digest(blob).replace("sha256:", "");
+        fs::write(self.stored(&format!("blobs/sha256/{}/{hex}/data", &hex[..2])), vec![0; blob.len()]).expect("write");
+    }
+
+    /// Takes a blob out of one repository.
+    pub fn unlink(&self, repository: &str, blob: &[u8]) {
+        let link = format!("repositories/{repository}/_layers/{}", digest(blob).replace(':', "/"));
+        fs::remove_dir_all(self.stored(&link)).expect("remove");
+    }
+
+    fn stored(&self, path: &str) -> PathBuf {
+        self.directory.path().join("data/docker/registry/v2").join(path)
     }
 
     pub async fn push(&self, name: &str, image: &TestImage, auth: &oci_client::secrets::RegistryAuth) {

@@ -23,7 +23,7 @@ pub const DOCUMENT_LIMIT: usize = 8 << 20;
 /// One message to containerd.
 const PIECE: usize = 512 << 10;
 
-/// The label of a blob that only a namespace has pushed.
+/// The label of a blob that is not for everybody: the registry that sent it for credentials, or `true` if a namespace pushed it.
 pub const PRIVATE: &str = "keelson.dev/private";
 
 pub type Labels = HashMap<String, String>;
@@ -66,9 +66,9 @@ impl Containerd {
         Ok(response.and_then(|response| response.into_inner().info))
     }
 
-    /// Returns true if the blob is here, and not [`PRIVATE`].
-    pub async fn has_shared_blob(&self, digest: &str) -> Result<bool, Error> {
-        Ok(self.blob_info(digest).await?.is_some_and(|info| info.labels.get(PRIVATE).is_none_or(String::is_empty)))
+    /// Returns the label [`PRIVATE`] of a blob that is here. It is empty if everybody may use the blob.
+    pub async fn blob_owner(&self, digest: &str) -> Result<Option<String>, Error> {
+        Ok(self.blob_info(digest).await?.map(|mut info| info.labels.remove(PRIVATE).unwrap_or_default()))
     }
 
     /// Nothing is read before the stream is polled.

@@ -3,6 +3,8 @@
 mod access;
 mod content;
 mod documents;
+mod download;
+mod failure;
 mod pause;
 mod platform;
 mod pull;

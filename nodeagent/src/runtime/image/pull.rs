@@ -1,11 +1,10 @@
 //! Pulling: manifest, config and layers into containerd's content store, then unpacked.
 //!
-//! Layers that are here already are not fetched again; the others are fetched side by side while the first ones are
+//! Layers that are here already are not fetched again; the others are fetched side by side, and then
 //! applied. All under one lease, so that nothing of a half pulled image is collected, and all of it is when the pull
 //! fails for good. The image gets its name when all of it is on the disk.
 
 use std::collections::HashMap;
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,15 +12,17 @@ use containerd_client::types::Descriptor as Target;
 use futures::stream::{self, TryStreamExt as _};
 use oci_client::Reference;
 
-use super::content::{Blob, DOCUMENT_LIMIT, Labels, PRIVATE, WriteError};
+use super::content::{Blob, DOCUMENT_LIMIT, Labels};
 use super::documents::{Config, Descriptor, Manifest, Search};
+use super::download::Download;
+use super::failure::Failure;
 use super::pushed::{self, Holders};
-use super::remote::{self, RegistryError, Remote};
+use super::remote::{RegistryError, Remote};
 use super::sharing::Neighbor;
 use super::store::Images;
 use super::unpack::Attempt;
 use super::{Unpacked, access, reference};
-use crate::blobs::{Peers, Pieces};
+use crate::blobs::Peers;
 use crate::runtime::containerd::Lease;
 use crate::runtime::{Error, Image, RegistryAuth};
 
@@ -33,7 +34,7 @@ const MAX_QUEUE_TIME: Duration = Duration::from_secs(15);
 
 /// Where the documents and blobs of one pull come from.
 enum Source<'a> {
-    Registry(&'a Remote, Neighbor),
+    Registry(&'a Download<'a>),
     Pushed(Holders<'a>),
 }
 
@@ -93,7 +94,15 @@ impl Images {
         }
         let neighbor =
             Neighbor::new(self.peers.get().cloned(), format!("{}@{digest}", reference::repository(reference)));
-        self.fetch_image(&Source::Registry(&remote, neighbor), reference, digest, auth, lease).await
+        let download = Download {
+            containerd: &self.containerd,
+            lease,
+            remote,
+            neighbor,
+            registry: reference.registry(),
+            is_anonymous: matches!(auth, RegistryAuth::Anonymous),
+        };
+        self.fetch_image(&Source::Registry(&download), reference, digest, auth, lease).await
     }
 
     /// Fetches and unpacks the image with this digest, and records `reference` as its name.
@@ -112,7 +121,7 @@ impl Images {
                 return Err(Failure::Registry(RegistryError::Other(why).into()));
             };
             let document = match source {
-                Source::Registry(remote, _) => remote.manifest(&next).await?,
+                Source::Registry(download) => download.remote.manifest(&next).await?,
                 Source::Pushed(holders) => holders.document(&next).map_err(Failure::Holders)?,
             };
             if let Some(manifest) = search.read(next, document)? {
@@ -138,13 +147,8 @@ impl Images {
         }
         let name = reference::name(reference);
         // An image that was on this node before may have been removed because it is damaged.
-        let mut attempt = Attempt {
-            lease,
-            is_thorough: self.was_verified(&digest),
-            has_found_damage: false,
-            private_scope: pushed::private_scope(&name),
-            is_from_registry: matches!(source, Source::Registry(..)),
-        };
+        let mut attempt =
+            Attempt { lease, is_thorough: self.was_verified(&digest), has_found_damage: false, is_pull: true };
         let unpacked = self.fetch_and_unpack(source, &manifest, &mut attempt).await?;
         self.containerd.sync_blobs().await?;
 
@@ -198,21 +202,16 @@ impl Images {
             return Err(Error::InvalidSpec(format!("the image's config is larger than {DOCUMENT_LIMIT} bytes")).into());
         }
         attempt.has_found_damage |= self.containerd.discard_if_damaged(&manifest.config.digest).await?;
-        self.fetch(source, &manifest.config, attempt).await?;
+        self.fetch(source, &manifest.config, false, attempt.lease).await?;
         let digest = &manifest.config.digest;
         let missing = || Error::InvalidSpec(format!("config {digest} went away"));
-        if !attempt.has_blob(&self.containerd, digest).await? {
-            return Err(missing().into());
-        }
         let document = self.containerd.read_document(digest).await?.ok_or_else(missing)?;
         let config = Config::parse(digest, &document)?;
-        // The second round may find that a blob which was here already is damaged.
-        for round in 0..3 {
-            if round > 0 {
-                stream::iter(manifest.layers.iter().map(Ok))
-                    .try_for_each_concurrent(PARALLEL_LAYERS, |layer| self.fetch_layer(source, layer, attempt))
-                    .await?;
-            }
+        // The first round may find that a blob which was here already is damaged.
+        for _ in 0..2 {
+            stream::iter(manifest.layers.iter().map(Ok))
+                .try_for_each_concurrent(PARALLEL_LAYERS, |layer| self.fetch(source, layer, true, attempt.lease))
+                .await?;
             if let Some(top) = self.unpack(manifest, &config, attempt).await? {
                 return Ok(Unpacked::new(manifest, config, top));
             }
@@ -222,61 +221,21 @@ impl Images {
             .into())
     }
 
-    /// Asks another node for a layer before the registry.
-    async fn fetch_layer(&self, source: &Source<'_>, layer: &Descriptor, attempt: &Attempt<'_>) -> Result<(), Failure> {
-        if let Source::Registry(_, neighbor) = source
-            && self.containerd.blob_info(&layer.digest).await?.is_none()
-        {
-            neighbor.try_fetch(&self.containerd, layer, attempt.lease).await;
-        }
-        self.fetch(source, layer, attempt).await
-    }
-
-    /// Downloads a blob into containerd's content store unless it is already there.
-    async fn fetch(&self, source: &Source<'_>, blob: &Descriptor, attempt: &Attempt<'_>) -> Result<(), Failure> {
+    /// Puts a blob into containerd's content store unless it is already there.
+    async fn fetch(
+        &self,
+        source: &Source<'_>,
+        blob: &Descriptor,
+        is_layer: bool,
+        lease: &Lease,
+    ) -> Result<(), Failure> {
         match source {
-            _ if attempt.has_blob(&self.containerd, &blob.digest).await? => Ok(()),
-            Source::Registry(remote, _) => self.download(remote, blob, attempt.lease).await,
+            Source::Registry(download) => download.fetch(blob, is_layer).await,
+            Source::Pushed(_) if self.containerd.blob_info(&blob.digest).await?.is_some() => Ok(()),
             Source::Pushed(holders) => {
-                holders.fetch(&self.containerd, &blob.digest, attempt.lease).await.map_err(Failure::Holders)
+                holders.fetch(&self.containerd, &blob.digest, lease).await.map_err(Failure::Holders)
             }
         }
-    }
-
-    async fn download(&self, remote: &Remote, blob: &Descriptor, lease: &Lease) -> Result<(), Failure> {
-        let is_private =
-            self.containerd.blob_info(&blob.digest).await?.is_some_and(|info| info.labels.contains_key(PRIVATE));
-        let stream = remote.blob(blob).await.map_err(|mut failure| {
-            failure.notes.push(format!("while fetching {}", blob.digest));
-            failure
-        })?;
-        let target = Blob { digest: &blob.digest, size: blob.size, labels: Labels::new() };
-        let stored = match is_private {
-            true => self.share_if_same(&blob.digest, stream).await,
-            false => self.containerd.write_blob_stream(target, stream, lease).await,
-        };
-        match stored {
-            Ok(()) => Ok(()),
-            Err(WriteError::Store(error)) => Err(Failure::Node(error)),
-            Err(WriteError::Source(error)) => {
-                Err(Failure::Registry(RegistryError::Unavailable(format!("reading {}: {error}", blob.digest)).into()))
-            }
-        }
-    }
-
-    /// A private blob is no secret if a registry has the same bytes. containerd would not read those of a blob that it has.
-    async fn share_if_same(&self, digest: &str, mut pieces: Pieces) -> Result<(), WriteError<io::Error>> {
-        let mut hasher = keelson_images::Hasher::default();
-        while let Some(piece) = pieces.try_next().await.map_err(WriteError::Source)? {
-            hasher.update(&piece);
-        }
-        if hasher.finish().as_str() != digest {
-            return Err(WriteError::Source(io::Error::other("its content has another digest")));
-        }
-        self.containerd
-            .set_blob_labels(digest, [(PRIVATE.to_owned(), String::new())].into())
-            .await
-            .map_err(WriteError::Store)
     }
 
     /// Writes a manifest or an index into the content store, and sets its labels.
@@ -296,47 +255,4 @@ pub(super) fn references(manifest: &Manifest) -> Labels {
         labels.insert(format!("containerd.io/gc.ref.content.l.{index}"), layer.digest.clone());
     }
     labels
-}
-
-/// The cause of a failed pull: the registry, the holders of a pushed image, or this node.
-enum Failure {
-    Registry(remote::Failure),
-    Holders(String),
-    /// The image could not be parsed, stored or unpacked on this node.
-    Node(Error),
-}
-
-impl Failure {
-    fn into_error(self, name: &str) -> Error {
-        let reference = name.to_owned();
-        match self {
-            Failure::Registry(failure) => pull_error(reference, failure),
-            Failure::Holders(reason) => Error::PullImage { reference, reason },
-            Failure::Node(error) => Error::PullImage { reference, reason: error.to_string() },
-        }
-    }
-}
-
-impl From<Error> for Failure {
-    fn from(error: Error) -> Self {
-        Failure::Node(error)
-    }
-}
-
-impl From<remote::Failure> for Failure {
-    fn from(failure: remote::Failure) -> Self {
-        Failure::Registry(failure)
-    }
-}
-
-/// Converts a registry failure into a pull error, worded as in upstream's runtimes, because people search events for those
-/// texts.
-fn pull_error(name: String, remote::Failure { error, notes }: remote::Failure) -> Error {
-    let subject = if matches!(error, RegistryError::NotFound) { format!("{name}: ") } else { String::new() };
-    let notes = if notes.is_empty() { String::new() } else { format!(" ({})", notes.join("; ")) };
-    let reason = format!("failed to resolve reference {name:?}: {subject}{error}{notes}");
-    match error {
-        RegistryError::Unavailable(_) => Error::RegistryUnavailable { reason, reference: name },
-        _ => Error::PullImage { reason, reference: name },
-    }
 }

@@ -1,7 +1,6 @@
-//! Pushed images in containerd, where all namespaces share one store. Three rules keep the image of a namespace from the others:
+//! Pushed images in containerd, where all namespaces share one store. Two rules keep the image of a namespace from the others:
 //!
 //! - Its record has a name of its own, which no pod may write. So it neither is found by others nor hides an image of theirs.
-//! - Its snapshots have the scope in their names. So a config that lists the same diff IDs does not get them.
 //! - Its blobs have the label [`PRIVATE`]. A pull from a registry uses such a blob only after the registry has sent the same bytes.
 
 use std::collections::HashMap;
@@ -25,12 +24,6 @@ pub fn local_name(content: &Content) -> String {
 
 pub fn is_local_name(name: &str) -> bool {
     name.starts_with(PREFIX)
-}
-
-/// Returns the scope of a record that belongs to one namespace.
-pub fn private_scope(name: &str) -> Option<&str> {
-    let (scope, _) = name.strip_prefix(PREFIX)?.split_once('@')?;
-    (scope != Scope::cluster().as_str()).then_some(scope)
 }
 
 /// The nodes that have one pushed image, for one pull.

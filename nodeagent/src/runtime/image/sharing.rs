@@ -8,8 +8,7 @@ use std::sync::Arc;
 use keelson_images::protocol::Route;
 use tokio::sync::Mutex;
 
-use super::content::{Blob, Labels};
-use super::documents::Descriptor;
+use super::content::Blob;
 use super::pushed;
 use super::store::{Documents, Images};
 use crate::blobs::{Peers, Pieces};
@@ -36,23 +35,24 @@ impl Neighbor {
         Neighbor { peers, image, state: Mutex::new(State::Unknown) }
     }
 
-    /// Tries to put a layer into the content store, which verifies it. The caller asks the registry for what is still missing.
-    pub async fn try_fetch(&self, containerd: &Containerd, layer: &Descriptor, lease: &Lease) {
-        let (Some(peers), Ok(digest)) = (&self.peers, layer.digest.clone().try_into()) else { return };
+    /// Tries to put a layer into the content store, which verifies it. Returns false if the registry has to be asked.
+    pub async fn try_fetch(&self, containerd: &Containerd, target: Blob<'_>, lease: &Lease) -> bool {
+        let layer = target.digest;
+        let (Some(peers), Ok(digest)) = (&self.peers, layer.to_owned().try_into()) else { return false };
         let route = Route::Pulled(digest, self.image.clone());
-        let Some(node) = self.node(peers, &route).await else { return };
-        let target = Blob { digest: &layer.digest, size: layer.size, labels: Labels::new() };
-        let outcome = match peers.open(&node, &route, layer.size.unsigned_abs()).await {
+        let Some(node) = self.node(peers, &route).await else { return false };
+        let outcome = match peers.open(&node, &route, target.size.unsigned_abs()).await {
             Ok(pieces) => containerd.write_blob_stream(target, pieces, lease).await.map_err(|error| error.to_string()),
             Err(error) => Err(error.to_string()),
         };
-        match outcome {
-            Ok(()) => tracing::info!(node, layer = layer.digest, "took a layer from another node"),
+        match &outcome {
+            Ok(()) => tracing::info!(node, layer, "took a layer from another node"),
             Err(error) => {
-                tracing::warn!(node, layer = layer.digest, error, "cannot take a layer from another node");
+                tracing::warn!(node, layer, error, "cannot take a layer from another node");
                 *self.state.lock().await = State::Absent;
             }
         }
+        outcome.is_ok()
     }
 
     async fn node(&self, peers: &Peers, route: &Route) -> Option<String> {
@@ -70,8 +70,10 @@ impl Images {
         let record = if pushed::is_local_name(image) { None } else { self.record(image).await? };
         let Some(target) = record.and_then(|record| record.target) else { return Ok(None) };
         let Documents::Whole(documents) = self.documents(&target.digest).await? else { return Ok(None) };
-        let is_given =
-            documents.0.layers.iter().any(|own| own.digest == layer) && self.containerd.has_shared_blob(layer).await?;
+        // An earlier release recorded an image without asking its registry for each layer.
+        let is_its_own = |owner: String| owner.is_empty() || image.starts_with(&format!("{owner}/"));
+        let is_given = documents.0.layers.iter().any(|own| own.digest == layer)
+            && self.containerd.blob_owner(layer).await?.is_some_and(is_its_own);
         Ok(is_given.then(|| self.containerd.read_blob(layer)))
     }
 }

@@ -16,7 +16,7 @@ use tonic::Code;
 use super::content::has_digest;
 use super::documents::{Config, Execution, Manifest, Search};
 use super::unpack::{Attempt, Layers};
-use super::{access, pushed, reference};
+use super::{access, reference};
 use crate::damage::Damage;
 use crate::fairness::KeyedSemaphore;
 use crate::runtime::containerd::{Containerd, failed, missing_is_fine};
@@ -153,13 +153,8 @@ impl Images {
             }
         };
         let lease = self.containerd.lease("unpack").await?;
-        let mut attempt = Attempt {
-            lease: &lease,
-            is_thorough: is_new_record,
-            has_found_damage: false,
-            private_scope: pushed::private_scope(&record.name),
-            is_from_registry: false,
-        };
+        let mut attempt =
+            Attempt { lease: &lease, is_thorough: is_new_record, has_found_damage: false, is_pull: false };
         let top = self.unpack(&manifest, &config, &mut attempt).await;
         let has_found_damage = attempt.has_found_damage;
         self.containerd.release(lease).await;

@@ -31,6 +31,8 @@ use crate::runtime::{Error, blocking, random_id};
 const CHECKSUM: &str = "keelson.dev/checksum";
 const ATTRIBUTES: &str = "keelson.dev/attributes";
 const REPLACES: &str = "keelson.dev/replaces";
+/// containerd's label for the diff ID that a blob was found to have.
+const UNCOMPRESSED: &str = "containerd.io/uncompressed";
 /// Instead of a checksum.
 const DAMAGED: &str = "damaged";
 const MAX_VERIFIED: usize = 8192;
@@ -50,20 +52,8 @@ pub struct Attempt<'a> {
     /// Also compares what this agent has compared before.
     pub is_thorough: bool,
     pub has_found_damage: bool,
-    /// The namespace's scope, if it has pushed the image for itself.
-    pub private_scope: Option<&'a str>,
-    /// The manifest may name blobs that its author has never had.
-    pub is_from_registry: bool,
-}
-
-impl Attempt<'_> {
-    /// Returns true if the blob is here, and this image may use it.
-    pub async fn has_blob(&self, containerd: &Containerd, digest: &str) -> Result<bool, Error> {
-        match self.is_from_registry {
-            true => containerd.has_shared_blob(digest).await,
-            false => Ok(containerd.blob_info(digest).await?.is_some()),
-        }
-    }
+    /// The image is new here, so its config may list the diff IDs of layers that its author has never had.
+    pub is_pull: bool,
 }
 
 struct Layer<'a> {
@@ -96,23 +86,17 @@ impl Layers {
         if manifest.layers.len() != config.diff_ids.len() {
             return Err(Error::InvalidSpec("mismatched image rootfs and manifest layers".into()));
         }
-        // The first diff ID is the name of a snapshot, and must not pass for that of a private one.
-        if config.diff_ids.iter().any(|diff_id| diff_id.contains('/')) {
-            return Err(Error::InvalidSpec("a diff ID in the image's config is not a digest".into()));
-        }
-        let suffix = attempt.private_scope.map(|scope| format!("/{scope}")).unwrap_or_default();
         let mut top = String::new();
         for ((blob, diff_id), chain_id) in
             manifest.layers.iter().zip(&config.diff_ids).zip(&chain_ids(&config.diff_ids))
         {
-            let chain_id = &format!("{chain_id}{suffix}");
             let Some(name) = self.provide(&Layer { blob, diff_id, chain_id, parent: &top }, attempt).await? else {
                 return Ok(None);
             };
             top = name;
         }
         // It keeps the snapshots from the garbage collector.
-        let label = format!("containerd.io/gc.ref.snapshot.{}{suffix}", self.snapshotter);
+        let label = format!("containerd.io/gc.ref.snapshot.{}", self.snapshotter);
         self.containerd.set_blob_labels(&manifest.config.digest, [(label, top.clone())].into()).await?;
         Ok(Some(top))
     }
@@ -131,6 +115,11 @@ impl Layers {
             Some(info) if fits(&info) => vec![info],
             _ => self.replacements(layer.chain_id).await?,
         };
+        if attempt.is_pull && candidates.iter().any(fits) && !self.is_diff_id_proven(layer).await? {
+            // The snapshot may be another tenant's. Extracting fails unless the blob has the same content.
+            let Some(extracted) = self.extract(layer, attempt).await? else { return Ok(None) };
+            self.remove(extracted.key).await;
+        }
         for info in candidates.into_iter().filter(fits) {
             let is_known = !attempt.is_thorough && self.verified.lock().contains(&info.name);
             if is_known || self.is_whole(&info, layer, attempt).await? {
@@ -146,6 +135,11 @@ impl Layers {
             self.remove(extracted.key).await;
         }
         Ok(Some(self.remember(committed?)))
+    }
+
+    async fn is_diff_id_proven(&self, layer: &Layer<'_>) -> Result<bool, Error> {
+        let Some(blob) = self.containerd.blob_info(&layer.blob.digest).await? else { return Ok(false) };
+        Ok(blob.labels.get(UNCOMPRESSED).is_some_and(|found| found == layer.diff_id))
     }
 
     pub(super) fn forget_checks(&self) {
@@ -186,7 +180,7 @@ impl Layers {
             _ => {}
         }
         // Where there is nothing to compare it with, it serves as it did before the upgrade.
-        if !attempt.has_blob(&self.containerd, &layer.blob.digest).await? {
+        if self.containerd.blob_info(&layer.blob.digest).await?.is_none() {
             return Ok(true);
         }
         let fresh = match self.extract(layer, attempt).await {
@@ -205,7 +199,7 @@ impl Layers {
 
     /// `None` if the blob is missing or damaged.
     async fn extract(&self, layer: &Layer<'_>, attempt: &mut Attempt<'_>) -> Result<Option<Extracted>, Error> {
-        if !attempt.has_blob(&self.containerd, &layer.blob.digest).await? {
+        if self.containerd.blob_info(&layer.blob.digest).await?.is_none() {
             return Ok(None);
         }
         let key = format!("keelson-extract-{} {}", random_id(8), layer.chain_id);
@@ -250,6 +244,7 @@ impl Layers {
         if applied.digest != layer.diff_id {
             return Err(Error::InvalidSpec(format!("wrong diff id calculated on extraction {:?}", applied.digest)));
         }
+        self.containerd.set_blob_labels(&layer.blob.digest, [(UNCOMPRESSED.to_owned(), applied.digest)].into()).await?;
         let Some(directory) = directory else { return Ok(Checksums::default()) };
         blocking(move || tree::checksums(&directory).map_err(Error::io("reading", &directory))).await
     }

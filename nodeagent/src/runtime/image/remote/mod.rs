@@ -140,6 +140,18 @@ impl Remote {
         self.first(|host| host.can_pull, |session| steady::download(session, path.clone(), size)).await
     }
 
+    /// Returns true if a host would send this blob. A refusal rules no host out, because not every registry knows HEAD.
+    pub async fn has_blob(&self, blob: &Descriptor) -> bool {
+        let Ok(digest) = valid(&blob.digest) else { return false };
+        for (session, out) in &self.sessions {
+            let is_usable = session.host.can_pull && out.lock().is_none();
+            if is_usable && session.request(Method::HEAD, &format!("blobs/{digest}"), 0).await.is_ok() {
+                return true;
+            }
+        }
+        false
+    }
+
     async fn first<T, Asking: Future<Output = Result<T, RegistryError>>>(
         &self,
         is_fit: impl Fn(&host::Host) -> bool,
