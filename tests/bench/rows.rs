@@ -3,6 +3,7 @@
 mod access;
 pub mod api;
 mod custom;
+mod fleet;
 pub mod gateway;
 pub mod history;
 mod network;
@@ -99,6 +100,7 @@ pub async fn measure(cluster: &Cluster, seconds: u64, nodes: usize, only: &[Stri
             "heartbeats" => scale::heartbeats(cluster, &server, nodes, &mut table).await?,
             "explain" => scale::explain(&server, nodes, &mut table).await?,
             "gateway" => gateway::measure(cluster, &server, nodes, seconds, &mut table).await?,
+            "fleet" => fleet::measure(&mut table)?,
             "join" => servers::join(&mut table)?,
             "killed" => servers::failover(cluster, group, Signal::SIGKILL, seconds, &mut table)?,
             "frozen" => servers::failover(cluster, group, Signal::SIGSTOP, seconds, &mut table)?,

@@ -34,7 +34,7 @@ pub fn join(table: &mut Table) -> Result<()> {
     Ok(())
 }
 
-fn summary(mut times: Vec<Duration>) -> String {
+pub fn summary(mut times: Vec<Duration>) -> String {
     times.sort();
     let [median, worst] = [times.len() / 2, times.len() - 1].map(|index| times[index].as_secs_f64());
     format!("p50 {median:.2} s, worst of {} {worst:.2} s", times.len())

@@ -42,7 +42,8 @@ mod pods;
 mod policies;
 mod readme;
 mod rented_machines;
-mod rollouts;
+#[doc(hidden)]
+pub mod rollouts;
 mod saved_ruleset;
 mod scraping;
 mod servers;

@@ -43,19 +43,19 @@ fn own_keelson(machine: &Machine, words: &str) -> String {
 }
 
 /// Installs Keelson, and runs `up` or `join` with it.
-fn set_up(machine: &Machine, words: &str) -> Result<String> {
+pub fn set_up(machine: &Machine, words: &str) -> Result<String> {
     install(machine)?;
     let built = program("keelson")?.display().to_string();
     machine.shell(&machine.starting(words)?.replacen(&built, &path(machine, "bin/keelson"), 1))
 }
 
 /// A release whose binaries are the built ones without their symbols, so that their sizes tell the two apart.
-struct Release(tempfile::TempDir);
+pub struct Release(tempfile::TempDir);
 
 impl Release {
     const TOP: &str = "keelson-99.0.0";
 
-    fn new() -> Result<Release> {
+    pub fn new() -> Result<Release> {
         let release = Release(scratch_directory()?);
         std::fs::create_dir_all(release.binary(""))?;
         for name in PROGRAMS {
@@ -69,7 +69,7 @@ impl Release {
     }
 
     /// Returns the path of its archive. A `broken` component prints its version, and otherwise ends at once.
-    fn pack(&self, broken: Option<&str>) -> Result<String> {
+    pub fn pack(&self, broken: Option<&str>) -> Result<String> {
         let (directory, top) = (self.0.path().display(), Self::TOP);
         let file = format!("{directory}/package.tar");
         shell(&format!("tar -cf {file} -C {directory} {top}"))?;
