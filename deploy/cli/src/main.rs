@@ -22,6 +22,7 @@ enum Command {
     Revert(With<Remote, history::RevertOptions>),
     Volumes(With<Remote, volumes::Options>),
     /// Push images to the cluster, list them, or remove them
+    #[command(mut_arg("namespace", images::describe_namespace))]
     Images(With<Remote, Nested<images::Action>>),
     Ui(With<Remote, ui::Options>),
     /// Print the version and the commit

@@ -152,6 +152,7 @@ enum Action {
     /// Restore a cluster from a backup on this machine, and start it; or restore a namespace, a claim or files
     Restore(With<Root, backup::RestoreOptions>),
     /// Push images to the cluster, or load them on this machine, so that nodes need no registry
+    #[command(mut_arg("namespace", keelson_cli::images::describe_namespace))]
     Images(With<Target, Nested<images::Action>>),
     /// Restart this machine's components with the installed binaries, one at a time, or upgrade the whole cluster. Pods keep running
     Upgrade {

@@ -110,6 +110,10 @@ impl Api<'_> {
                     let hint = "to push for one namespace only, give --namespace";
                     return decode(path, outcome?).await.map_err(|error| error.hint(hint));
                 }
+                Ok(StatusCode::SERVICE_UNAVAILABLE) => {
+                    let hint = "type the command again, which sends only what is missing";
+                    return decode(path, outcome?).await.map_err(|error| error.hint(hint));
+                }
                 _ => return decode(path, outcome?).await,
             }
         }

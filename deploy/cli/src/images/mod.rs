@@ -38,6 +38,11 @@ pub enum Action {
     Remove { name: String },
 }
 
+/// Corrects the help of `--namespace`, because these commands ignore the kubeconfig's namespace.
+pub fn describe_namespace(argument: clap::Arg) -> clap::Arg {
+    argument.help("Only for the pods of this namespace [default: for all namespaces]")
+}
+
 pub async fn images(cluster: &remote::Options, action: &Action) -> Result<()> {
     let remote = Remote::connect(cluster).await?;
     let api = Api { remote: &remote, namespace: cluster.namespace.as_deref().unwrap_or_default() };

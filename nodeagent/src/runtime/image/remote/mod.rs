@@ -140,7 +140,7 @@ impl Remote {
         self.first(|host| host.can_pull, |session| steady::download(session, path.clone(), size)).await
     }
 
-    /// Returns true if a host would send this blob. A refusal rules no host out, because not every registry knows HEAD.
+    /// Returns true if a host would send this blob. An error rules no host out, because not every registry knows HEAD.
     pub async fn has_blob(&self, blob: &Descriptor) -> bool {
         let Ok(digest) = valid(&blob.digest) else { return false };
         for (session, out) in &self.sessions {
