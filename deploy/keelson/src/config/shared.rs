@@ -96,14 +96,32 @@ impl Settings {
         }
         let witnesses = part(&base, &select(|key| key == "raftstore"))?;
         let settings = Settings { servers, witnesses, workers: part(&base, &select(is_for_nodes))? };
-        for name in settings.manifests() {
-            manifests::parse(&base.join(name), &settings.servers[name]).map_err(Error::new)?;
-        }
+        settings.objects(&base)?;
         Ok(settings)
     }
 
-    pub fn manifests(&self) -> impl Iterator<Item = &String> {
-        self.servers.keys().filter(|path| Path::new(path).starts_with(MANIFESTS))
+    /// Returns the objects of the manifests, each with its file below `base` and its line. The version of an API makes no difference.
+    fn objects(&self, base: &Path) -> Result<BTreeMap<String, String>> {
+        let mut all = BTreeMap::new();
+        let is_manifest = |path: &Path| path.parent() == Some(Path::new(MANIFESTS)) && manifests::is_yaml(path);
+        for (path, text) in self.servers.iter().filter(|(path, _)| is_manifest(Path::new(path))) {
+            for (origin, object) in manifests::parse(&base.join(path), text).map_err(Error::new)? {
+                let [version, kind, namespace, name] =
+                    ["/apiVersion", "/kind", "/metadata/namespace", "/metadata/name"]
+                        .map(|field| object.pointer(field).and_then(Value::as_str).unwrap_or_default());
+                let group = version.split_once('/').map(|(group, _)| format!(".{group}")).unwrap_or_default();
+                let scope = if matches!(namespace, "" | "default") { String::new() } else { format!("{namespace}/") };
+                all.insert(format!("{kind}{group} {scope}{name}"), origin);
+            }
+        }
+        Ok(all)
+    }
+
+    /// Describes the objects of these manifests that those of `next` lack.
+    pub fn objects_removed_by(&self, next: &Settings) -> Result<Vec<String>> {
+        let (present, kept) = (self.objects(Path::new(""))?, next.objects(Path::new(""))?);
+        let removed = present.into_iter().filter(|(object, _)| !kept.contains_key(object));
+        Ok(removed.map(|(object, origin)| format!("{object} ({origin})")).collect())
     }
 
     pub fn export(mut self, directory: &Path) -> Result<()> {
@@ -264,6 +282,28 @@ mod tests {
         let entries = Config::load(&layout, None, None)?.entries;
         let values: Vec<String> = entries.iter().map(|entry| format!("{}={}", entry.name, entry.text())).collect();
         assert_eq!(values, ["a=1.10", "b=", "registry-config-path=certs.d", "max-pods=7"]);
+        Ok(())
+    }
+
+    #[test]
+    fn objects_count_as_removed_whatever_becomes_of_their_files() -> Result<()> {
+        let with = |file: &str, text: &str| Settings {
+            servers: [(format!("manifests/{file}"), text.to_owned())].into(),
+            ..Settings::default()
+        };
+        let text = "{apiVersion: apps/v1, kind: StatefulSet, metadata: {name: db}}";
+        for (next, is_removed) in [
+            (Settings::default(), true),
+            (with("db.yaml", ""), true),
+            (with("db.yaml", &text.replace("db", "db, namespace: shop")), true),
+            (with("db.yaml", &text.replace("apps", "other")), true),
+            (with("old/db.yaml", text), true),
+            (with("10-db.yaml", text), false),
+            (with("db.yaml", &text.replace("v1", "v2").replace("db", "db, namespace: default")), false),
+        ] {
+            let expected = Vec::from_iter(is_removed.then_some("StatefulSet.apps db (manifests/db.yaml:1)"));
+            assert_eq!(with("db.yaml", text).objects_removed_by(&next)?, expected, "{next:?}");
+        }
         Ok(())
     }
 

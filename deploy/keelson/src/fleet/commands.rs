@@ -61,18 +61,18 @@ pub enum ConfigAction {
 
 #[derive(Args)]
 pub struct Prune {
-    /// Go on even though this removes manifests, and so deletes their objects
+    /// Go on even though this removes objects from the manifests, and so deletes them
     #[arg(long)]
     prune: bool,
 }
 
 impl Prune {
     fn check(&self, before: &Settings, after: &Settings) -> Result<()> {
-        let removed: Vec<String> = before.manifests().filter(|it| !after.servers.contains_key(*it)).cloned().collect();
-        if removed.is_empty() || self.prune {
+        let removed = if self.prune { Vec::new() } else { before.objects_removed_by(after)? };
+        if removed.is_empty() {
             return Ok(());
         }
-        Err(Error::new("nothing was changed, because the objects of these manifests would be deleted")
+        Err(Error::new("nothing was changed, because these objects would be deleted")
             .listing(removed)
             .hint("add --prune if they should be; `keelson config export DIR` gives you the present files"))
     }
@@ -286,6 +286,11 @@ async fn go_back(layout: &Layout, cluster: &Cluster, kind: Kind) -> Result<()> {
     super::coordinator::wake(layout)?;
     let cancel = |record: &mut Record| {
         let mut rollout = kind(record).clone().ok_or_else(no_rollout)?;
+        if rollout.is_undone() {
+            return Err(Error::new("nothing was changed, because the last change has gone back already").hint(
+                "to go further back, apply the earlier settings, or install the earlier version on each machine",
+            ));
+        }
         rollout.cancel();
         Ok(rollout)
     };

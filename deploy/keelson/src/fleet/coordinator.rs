@@ -10,10 +10,10 @@ use keelson_supervisor::files;
 use keelson_supervisor::fleet::Task;
 
 use super::machines::{self, Machine};
-use super::package;
 use super::plan::{Change, Reports, Rollout};
 use super::protocol::{Action, Order, Outcome, Report, Request};
 use super::record::{self, Record};
+use super::{job, package};
 
 const PAUSE: Duration = Duration::from_secs(1);
 const LIST_EVERY: Duration = Duration::from_secs(10);
@@ -53,6 +53,7 @@ pub async fn run(layout: &Layout) -> Result<()> {
         } else if record.rollouts().any(Rollout::is_active) {
             tokio::time::sleep(PAUSE).await;
         } else {
+            job::confirm_settings(layout, record.settings_revision())?;
             return clean_up(layout, &record);
         }
     }

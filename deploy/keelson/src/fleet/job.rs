@@ -5,7 +5,7 @@
 use keelson_cli::{Error, Result, say};
 use keelson_supervisor::cluster::{Cluster, Layout};
 use keelson_supervisor::fleet::{self, Task};
-use keelson_supervisor::{files, machine};
+use keelson_supervisor::{files, machine, manifests};
 use serde::{Deserialize, Serialize};
 use tokio::process::Command;
 
@@ -15,6 +15,7 @@ use crate::config::{self, shared};
 
 /// A change that is interrupted this often may be what brings the machine down.
 const MAX_ATTEMPTS: u32 = 6;
+const LOCK: &str = "lock";
 const OUTCOME: &str = "outcome.json";
 
 #[derive(Serialize, Deserialize)]
@@ -43,12 +44,23 @@ pub fn last_outcome(layout: &Layout) -> Outcome {
 
 /// Starts a job, unless the order is outdated or another server has delivered it.
 pub fn accept(layout: &Layout, order: Order) -> Result<()> {
-    let _alone = files::lock(&fleet::path(layout, "lock"))?;
+    let _alone = files::lock(&fleet::path(layout, LOCK))?;
     if is_pending(layout) || order.turn <= last_outcome(layout).turn {
         return Ok(());
     }
     Job { order, attempts: 0, undo: None, failure: None }.save(layout)?;
     Task::Apply.start(layout)
+}
+
+/// Lets this server delete the objects that its manifests have lost, if it has the settings with which the last rollout ended.
+pub fn confirm_settings(layout: &Layout, revision: Option<&String>) -> Result<()> {
+    let mark = manifests::provisional_mark(layout);
+    if !mark.exists() {
+        return Ok(());
+    }
+    // The next rollout may have begun since the caller read the record.
+    let _alone = files::lock(&fleet::path(layout, LOCK))?;
+    if !is_pending(layout) && shared::revision(layout).as_ref() == revision { files::remove(&mark) } else { Ok(()) }
 }
 
 pub async fn run(layout: &Layout) -> Result<()> {
@@ -108,6 +120,9 @@ async fn prepare(layout: &Layout, cluster: &Cluster, action: &Action) -> Result<
             installation::prepare(layout, cluster, upgrade, package).await.map(|()| Some(Action::Uninstall))
         }
         Action::Configure { is_undo: false, .. } => {
+            if cluster.is_server() {
+                files::write(&manifests::provisional_mark(layout), b"", 0o600)?;
+            }
             Ok(Some(Action::Configure { bundle: shared::installed(layout)?, is_undo: true }))
         }
         Action::Configure { is_undo: true, .. } | Action::Uninstall => Ok(None),

@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, Layout};
-use crate::files;
+use crate::{files, fleet};
 use rest::Rest;
 
 const POLL: Duration = Duration::from_secs(2);
@@ -59,14 +59,19 @@ pub fn errors(layout: &Layout) -> Vec<String> {
     State::load(layout).map_or_else(|error| vec![error.to_string()], |state| state.errors)
 }
 
+/// Returns the file that exists while the shared settings may still go back. Nothing is deleted meanwhile, because that cannot be undone.
+pub fn provisional_mark(layout: &Layout) -> PathBuf {
+    fleet::path(layout, "provisional")
+}
+
 /// The supervisor's part; never returns.
 pub async fn keep(layout: &Layout) {
     let (mut seen, mut due, mut was_whole) = (Vec::new(), Instant::now(), false);
     let mut backoff = Backoff::new(POLL * 2, RESYNC);
     loop {
         next_poll(POLL).await;
-        let stamps: Vec<_> =
-            documents::paths(layout).unwrap_or_default().into_iter().map(|file| (files::stamp(&file), file)).collect();
+        let watched = documents::paths(layout).unwrap_or_default().into_iter().chain([provisional_mark(layout)]);
+        let stamps: Vec<_> = watched.map(|file| (files::stamp(&file), file)).collect();
         // A file that has just changed may be half written.
         if stamps != seen {
             (seen, due, was_whole) = (stamps, Instant::now(), false);
@@ -96,6 +101,7 @@ async fn sync(layout: &Layout) -> Result<bool> {
         .map(|file| (file.clone(), files::stamp(&file)))
         .collect();
     let (objects, mut errors) = documents::read(layout);
+    let is_provisional = files::exists(&provisional_mark(layout))?;
     if objects.is_empty() && errors.is_empty() && state.objects.is_empty() && state.errors.is_empty() {
         return Ok(true);
     }
@@ -134,6 +140,9 @@ async fn sync(layout: &Layout) -> Result<bool> {
             }
             Err(error) => errors.push(format!("{origin}: {error}")),
         }
+    }
+    if is_provisional && !gone.is_empty() {
+        errors.push("removed objects stay until the rollout of the shared settings has ended".to_owned());
     }
     for path in if errors.is_empty() { gone } else { Vec::new() } {
         match prune(&rest, &path, &uids).await {

@@ -8,10 +8,10 @@ use crate::scenarios::operations::{assert_refused, path};
 const TOKEN: &str = "a-token-for-servers-only";
 const SETTINGS: &str = "apiserver: {token-auth-file: tokens.csv}\nnodeagent: {max-pods: 50}\n";
 
-fn apply(server: &Machine, config: &str) -> Result<String> {
+fn apply(server: &Machine, config: &str, flags: &[&str]) -> Result<String> {
     write(server, "settings/config.yaml", config)?;
     wait_for_rest(server)?;
-    server.keelson("config", &["apply", &path(server, "settings")])
+    server.keelson("config", &[&["apply", &path(server, "settings")], flags].concat())
 }
 
 /// Waits until no machine is catching up.
@@ -26,8 +26,9 @@ pub fn story(_: &Fleet, [alpha, beta, worker]: &mut [Machine; 3]) -> Result<()> 
     alpha.start("up --node-name=alpha")?;
     write(alpha, "settings/tokens.csv", &format!("{TOKEN},ada,1\n"))?;
     write(alpha, "settings/manifests/shop.yaml", "{apiVersion: v1, kind: Namespace, metadata: {name: shop}}")?;
-    apply(alpha, SETTINGS)?;
-    eventually("the manifest is applied", || alpha.kubectl("get namespace shop"))?;
+    apply(alpha, SETTINGS, &[])?;
+    let shop = || alpha.kubectl("get namespace shop --output=jsonpath={.metadata.uid}{.status.phase}");
+    let first_shop = eventually("the manifest is applied", shop)?;
 
     write(beta, "etc/keelson/config.yaml", "nodeagent: {max-pods: 70}\nscheduler: {v: 3}")?;
     beta.join(alpha, "server")?;
@@ -43,12 +44,16 @@ pub fn story(_: &Fleet, [alpha, beta, worker]: &mut [Machine; 3]) -> Result<()> 
     for server in [&alpha, &beta] {
         write(server, "etc/keelson/config.yaml.d/own.yaml", "nodeproxy: {no-such-flag: null}")?;
     }
-    refused(apply(alpha, "nodeagent: {max-pods: 40}\nnodeproxy: {no-such-flag: 1}"), "gone back, because worker");
+    write(alpha, "settings/manifests/shop.yaml", "")?;
+    refused(apply(alpha, SETTINGS, &[]), "Namespace shop");
+    let mistake = "nodeagent: {max-pods: 40}\nnodeproxy: {no-such-flag: 1}";
+    refused(apply(alpha, mistake, &["--prune"]), "gone back, because worker");
     until(1, "alpha=50 beta=70 worker=50", || pod_limits(alpha))?;
+    assert_eq!(shop()?, first_shop, "a rollout that goes back deletes nothing");
+    refused(alpha.keelson("config", &["undo"]), "has gone back already");
 
-    apply(alpha, &SETTINGS.replace("50", "60"))?;
-    std::fs::remove_file(path(alpha, "settings/manifests/shop.yaml"))?;
-    refused(apply(alpha, SETTINGS), "manifests/shop.yaml");
+    apply(alpha, &SETTINGS.replace("50", "60"), &["--prune"])?;
+    until(0, "shop", || alpha.kubectl("get namespaces"))?;
     beta.keelson("config", &["export", &path(beta, "exported")])?;
     assert!(std::fs::read_to_string(path(beta, "exported/config.yaml"))?.contains("max-pods: 60"));
     beta.keelson("config", &["undo"])?;

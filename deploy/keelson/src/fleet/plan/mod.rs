@@ -106,6 +106,11 @@ impl Rollout {
         self.is_active() || self.entries.iter().any(|entry| matches!(entry.state, State::Behind(_)))
     }
 
+    /// Returns true if the rollout has gone back, and no machine has failed to.
+    pub fn is_undone(&self) -> bool {
+        self.is_back && !self.is_active() && !self.entries.iter().any(|entry| matches!(entry.state, State::Failed(_)))
+    }
+
     /// Returns the revision of the shared settings that machines are to have.
     pub fn settings(&self) -> Option<&String> {
         match &self.change {
