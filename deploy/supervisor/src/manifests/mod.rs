@@ -218,9 +218,10 @@ async fn prune(rest: &Rest, path: &str, applied: &[Value]) -> Result<()> {
     let mut managers =
         metadata["managedFields"].as_array().into_iter().flatten().filter_map(|entry| entry["manager"].as_str());
     if managers.any(|manager| manager.starts_with(MANAGER) && manager != rest.manager) {
-        // Applying nothing gives up this server's share of it.
-        let nothing =
-            json!({ "apiVersion": live["apiVersion"], "kind": live["kind"], "metadata": { "name": metadata["name"] } });
+        // Applying nothing gives up this server's share of it. Without the resourceVersion, the last two servers could do that at
+        // once, and neither would delete it.
+        let metadata = json!({ "name": metadata["name"], "resourceVersion": metadata["resourceVersion"] });
+        let nothing = json!({ "apiVersion": live["apiVersion"], "kind": live["kind"], "metadata": metadata });
         return rest.apply(path, &nothing).await.map(drop);
     }
     tracing::info!(path, "deleting an object whose manifest is gone");
