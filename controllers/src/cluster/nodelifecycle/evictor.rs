@@ -93,7 +93,7 @@ pub async fn follow_nodes(nodes: Informer<Node>, pods: Informer<Pod>, queue: Wor
     let mut changes = nodes.subscribe();
     while let Some(event) = changes.next().await {
         match event {
-            Event::Applied { old: Some(old), new } if taints::all(&old) == taints::all(&new) => {}
+            Event::Applied { old: Some(old), new } if taints::enforced(&old) == taints::enforced(&new) => {}
             Event::Applied { new: node, .. } | Event::Deleted(node) => {
                 let on_node = pods.by_index(index::NODE, meta::name(&node.metadata));
                 on_node.iter().for_each(|pod| queue.add(pod.key()));
@@ -134,7 +134,7 @@ impl Reconciler for Evictor {
         let Some(node) = self.nodes.get("", pods::node_name(&pod)) else {
             return Ok(None);
         };
-        match self.time_left(&pod, taints::all(&node)) {
+        match self.time_left(&pod, &taints::enforced(&node)) {
             Some(time) if time.is_zero() => {
                 self.evict(&pod).await?;
                 Ok(None)

@@ -26,6 +26,17 @@ const BY_CONDITION: [(&str, &str, &str); 6] = [
 const NO_SCHEDULE: &str = "NoSchedule";
 pub const NO_EXECUTE: &str = "NoExecute";
 
+/// With the value `true`, the node's pods are not evicted while it is unreachable. Its site may only be cut off.
+const KEEP_PODS_LABEL: &str = "keelson.dev/keep-pods";
+
+/// Returns the taints for which pods have to leave the node.
+pub(super) fn enforced(node: &Node) -> Vec<Taint> {
+    let keeps_pods =
+        node.metadata.labels.as_ref().and_then(|labels| labels.get(KEEP_PODS_LABEL)).is_some_and(|it| it == "true");
+    let evicts = |taint: &&Taint| taint.effect == NO_EXECUTE && !(keeps_pods && taint.key == UNREACHABLE);
+    all(node).iter().filter(evicts).cloned().collect()
+}
+
 pub fn all(node: &Node) -> &[Taint] {
     node.spec.as_ref().and_then(|spec| spec.taints.as_deref()).unwrap_or_default()
 }
@@ -157,5 +168,15 @@ mod tests {
         let taints = plan(&cordoned, Eviction::Follow, now()).expect("a change");
         assert_eq!((taints[0].key.as_str(), taints[0].effect.as_str()), (UNSCHEDULABLE, NO_SCHEDULE));
         assert!(taints[0].time_added.is_some());
+    }
+
+    #[test]
+    fn a_marked_node_keeps_its_pods_only_for_being_unreachable() {
+        for (mark, key, expected) in [("true", UNREACHABLE, 0), ("false", UNREACHABLE, 1), ("true", NOT_READY, 1)] {
+            let node = serde_json::json!({
+                "metadata": { "labels": { KEEP_PODS_LABEL: mark } }, "spec": { "taints": [{ "key": key, "effect": NO_EXECUTE }] },
+            });
+            assert_eq!(enforced(&serde_json::from_value(node).expect("a node")).len(), expected, "{mark} {key}");
+        }
     }
 }
