@@ -55,6 +55,8 @@ pub struct Context {
     pub(crate) max_pod_mtu: Option<u32>,
     /// The MTU that a new pod gets. It is zero unless the agent's own CNI configuration is in force.
     pub(crate) pod_mtu: Arc<AtomicU32>,
+    /// This is set if the network is encrypted.
+    pub(crate) wireguard: Option<Arc<crate::wireguard::WireGuard>>,
 }
 
 pub struct Parts {
@@ -100,6 +102,7 @@ impl Context {
             cloud: Arc::default(),
             max_pod_mtu: None,
             pod_mtu: Arc::default(),
+            wireguard: None,
         }
     }
 

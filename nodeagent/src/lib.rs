@@ -29,6 +29,7 @@ mod log_files;
 mod machine;
 mod metrics;
 mod moves;
+mod mtu;
 mod namespace_files;
 pub mod network;
 pub mod node;
@@ -62,6 +63,7 @@ pub mod usage;
 mod volume_users;
 pub mod volumes;
 mod watch_file;
+mod wireguard;
 
 pub use process::process;
 pub use released::options::{Options, run};

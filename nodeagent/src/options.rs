@@ -182,6 +182,9 @@ pub struct Options {
     /// With IPv6, a value below 1280 counts as 1280.
     #[arg(long, value_parser = clap::value_parser!(u32).range(576..=9000))]
     pub pod_mtu: Option<u32>,
+    /// Leave the routes between nodes to the tunnel process, and start no pod before it. `keelson up --encrypt-network` sets this.
+    #[arg(long, hide = true, default_value_t = false, action = clap::ArgAction::Set)]
+    pub wireguard: bool,
     /// Traffic from pods to this range is not masqueraded. Set it to the controllers' --cluster-cidr: pods get addresses of
     /// a second family only if it has a range of that family.
     #[arg(long, default_value = "10.244.0.0/16")]

@@ -10,7 +10,9 @@ use crate::kubelet_configuration;
 use crate::options::Options;
 
 pub fn process() -> ExitCode {
-    if let Some(code) = nodeagent_volumes::copier::if_asked().or_else(crate::guard::if_asked) {
+    if let Some(code) =
+        nodeagent_volumes::copier::if_asked().or_else(crate::guard::if_asked).or_else(nodeagent_tunnel::if_asked)
+    {
         return code;
     }
     allocator::one_heap();

@@ -37,6 +37,7 @@ struct Options {
     /// Only rows whose group (api, watch, list, writes, schedule, pods, start, memory) is named; may be given again. `network` runs only if named,
     /// and takes Debian's dnsperf, knot and unbound
     /// (also only if named: `upgrade`, `fleet`, `join`, and `killed` and `frozen`, which take etcd)
+    /// (`wireguard`: the encrypted network; takes iperf3, wireguard-go and wireguard-tools)
     /// (`upstream`: the groups watch, api, list and writes on upstream's control plane and `etcd` from the PATH)
     /// (`gateway`: beside nginx and Traefik, and with as many Ingresses as --nodes says; takes nginx and traefik)
     /// (and of custom kinds: `definitions`, `objects`, `rules`)

@@ -15,6 +15,7 @@ pub mod sharing;
 mod start;
 mod upgrade;
 mod upstream;
+mod wireguard;
 pub mod workloads;
 pub mod writes;
 
@@ -101,6 +102,7 @@ pub async fn measure(cluster: &Cluster, seconds: u64, nodes: usize, only: &[Stri
             "explain" => scale::explain(&server, nodes, &mut table).await?,
             "gateway" => gateway::measure(cluster, &server, nodes, seconds, &mut table).await?,
             "fleet" => fleet::measure(&mut table)?,
+            "wireguard" => wireguard::measure(seconds, &mut table)?,
             "join" => servers::join(&mut table)?,
             "killed" => servers::failover(cluster, group, Signal::SIGKILL, seconds, &mut table)?,
             "frozen" => servers::failover(cluster, group, Signal::SIGSTOP, seconds, &mut table)?,

@@ -92,6 +92,12 @@ pub fn find(paths: &[Path]) -> Vec<Fault> {
     found.into_iter().filter_map(|(symptom, paths)| fault(symptom, paths)).collect()
 }
 
+/// Says how each of `nodes` reaches its peers in an encrypted network.
+pub fn describe_wireguard(paths: &[Path], nodes: &[&str]) -> BTreeSet<String> {
+    let encrypted = paths.iter().filter(|path| !path.wireguard.is_empty() && nodes.contains(&path.from.as_str()));
+    encrypted.map(|path| format!("WireGuard from {} to {}: {:.400}.", path.from, path.to, path.wireguard)).collect()
+}
+
 fn loss_percent(path: &Path) -> u32 {
     100_u32.saturating_sub(path.received.saturating_mul(100) / path.sent.max(1))
 }

@@ -21,6 +21,7 @@ mod store;
 mod up;
 mod upgrade;
 mod volume;
+mod wireguard;
 
 use std::path::PathBuf;
 use std::process::ExitCode;

@@ -8,6 +8,7 @@ use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
 use keelson_client::Cached as _;
 use keelson_client::informer::{Event, Informer};
+use keelson_mesh::MIN_IPV6_MTU;
 use keelson_process::BoxError;
 use tokio::sync::Notify;
 
@@ -16,12 +17,11 @@ use super::cni_config::{self, Outcome};
 use super::routes::{self, Kernel, Notices, Origin, Uplink, Ways};
 use super::wanted_routes::WantedRoutes;
 use crate::context::Context;
+use crate::wireguard;
 
 #[doc(hidden)]
 pub use crate::released::run_network as run;
 
-/// The kernel takes IPv6 away from an interface with a smaller MTU.
-const MIN_IPV6_MTU: u32 = 1280;
 const RETRY: Duration = Duration::from_secs(5);
 /// Who changes one link or route changes more.
 const SETTLE: Duration = Duration::from_millis(100);
@@ -137,6 +137,9 @@ impl Follower {
     }
 
     fn ways_to(&self, node: &Node) -> Ways {
+        if self.context.wireguard.is_some() {
+            return Ways::new();
+        }
         let mut ways = self.origin.ways_to(node);
         ways.retain(|subnet, _| self.is_in_use(subnet));
         ways
@@ -175,9 +178,14 @@ impl Follower {
         }
         let wanted = self.wanted.all();
         let floor = if subnets.iter().any(|subnet| subnet.addr().is_ipv6()) { MIN_IPV6_MTU } else { 0 };
+        let link_mtu = routes::pod_mtu_by(&self.uplinks, &wanted);
+        let encrypted_mtu = self.context.wireguard.as_ref().map(|_| wireguard::pod_mtu(link_mtu).max(floor));
         let limit = self.context.max_pod_mtu.map(|limit| limit.max(floor));
         if !subnets.is_empty() {
-            self.configure(&subnets, routes::pod_mtu_by(&self.uplinks, &wanted).into_iter().chain(limit).min());
+            self.configure(&subnets, [link_mtu, encrypted_mtu, limit].into_iter().flatten().min());
+        }
+        if let Some(mtu) = encrypted_mtu.filter(|_| disturbed) {
+            wireguard::lower_mtu_of_running_pods(&self.context.runtime, &self.network.bridge, mtu).await;
         }
         // Running pods keep their MTU, but learn the tunnel's by ICMP.
         let uplink = self.uplinks.first().map(|uplink| uplink.narrowed(limit.unwrap_or(u32::MAX)));

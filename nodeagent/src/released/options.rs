@@ -33,6 +33,7 @@ macro_rules! options {
                     fencing_watchdog: None,
                     pause_containers: false,
                     pod_mtu: None,
+                    wireguard: false,
                     reserved_cpus: None,
                     cpu_manager_policy: "none".to_owned(),
                     swap_behavior: "NoSwap".to_owned(),

@@ -26,6 +26,7 @@ use crate::private_directory;
 use crate::probes::tally::Tally;
 use crate::runtime::{self, Runtime};
 use crate::volumes::tokens::Tokens;
+use crate::wireguard::WireGuard;
 pub use error::Error;
 use loops::Loops;
 use settings::{Budget, runtime_options};
@@ -121,6 +122,7 @@ fn create_context(
     context.pause_containers = options.pause_containers;
     context.swap_for_pods = settings::swap_for_pods(options, &context.runtime);
     context.max_pod_mtu = options.pod_mtu;
+    context.wireguard = options.wireguard.then(|| Arc::new(WireGuard::new(&options.runtime_dir)));
     context.cloud = options.cloud.clone().into();
     Ok(context)
 }

@@ -160,6 +160,19 @@ impl Fleet {
         Ok(namespaces)
     }
 
+    /// Moves a machine from the wire to the bridge `lan` of a router, which has the first address of the subnet.
+    pub(crate) fn put_behind(&self, router: &Machine, machine: &Machine, address: &str) -> Result<()> {
+        let (pid, name) = (router.namespaces.as_ref().ok_or("the router is off")?.holder.pid(), &machine.name);
+        self.wire.within(|| ip(&format!("link set to-{name} netns {pid}")))?;
+        router.shell(&format!("ip link set to-{name} master lan up"))?;
+        let (subnet, _) = address.rsplit_once('.').ok_or("an IPv4 address")?;
+        machine
+            .shell(&format!(
+                "ip -4 addr flush eth0; ip addr add {address}/24 dev eth0; ip route add default via {subnet}.1"
+            ))
+            .map(drop)
+    }
+
     /// The machine starts again after a [power cut](Machine::power_cut), with the files that it had.
     pub fn boot(&self, machine: &mut Machine) -> Result<()> {
         machine.namespaces = Some(self.plug(&machine.name, &machine.address)?);

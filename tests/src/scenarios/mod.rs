@@ -50,6 +50,7 @@ mod servers;
 mod service_cidrs;
 mod services;
 mod sharing;
+mod sites;
 mod steady;
 mod storage;
 mod store_power;
@@ -113,6 +114,7 @@ pub fn all() -> Vec<Scenario<World>> {
     scenarios.push(acme::SCENARIO);
     scenarios.extend(joining::SCENARIOS);
     scenarios.extend(servers::SCENARIOS);
+    scenarios.extend(sites::SCENARIOS);
     scenarios.extend(rollouts::SCENARIOS);
     scenarios.extend(incarnations::SCENARIOS);
     scenarios.extend(store_power::SCENARIOS);

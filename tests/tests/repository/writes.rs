@@ -44,6 +44,7 @@ const EXCEPTIONS: &[(&str, &[&str], &str)] = &[
     ("nodeagent/src/volumes/atomic_writer.rs", &[".write(true)"], "compared with its source at each start"),
     ("nodeagent/src/volumes/host_path.rs", &[".write(true)"], "an empty file that a pod asks for"),
     ("nodeagent/src/volumes/sub_paths.rs", &["File::create"], "a mount point"),
+    ("nodeagent/tunnel/src/device/userspace.rs", &[".persist("], "a TUN device"),
     ("nodeagent/volumes/src/moves/receiver.rs", &[".write(true)", "hard_link("], "a tree that is synced as a whole"),
     ("nodeagent/volumes/src/restore.rs", &["File::create", "hard_link("], "a tree that is synced as a whole"),
     (

@@ -43,7 +43,9 @@ pub fn faults(view: &View, nodes: &[&str]) -> Vec<Fault> {
         let probing = async move {
             Ok(<[_; 2]>::from(tokio::join!(probe_nodes(&cluster, &agents, &request), probe_members(&cluster, &agents))))
         };
-        let mut faults = paths::find(&view.wait(4 * TIMEOUT, probing).unwrap_or_default().concat());
+        let probed = view.wait(4 * TIMEOUT, probing).unwrap_or_default().concat();
+        paths::describe_wireguard(&probed, nodes).into_iter().for_each(|line| view.note(line));
+        let mut faults = paths::find(&probed);
         faults.retain(|fault| nodes.is_empty() || nodes.iter().any(|node| fault.touches(node)));
         faults
     };

@@ -24,6 +24,14 @@ pub fn fit(
         cluster.rename_flags(&before);
     }
     if !cluster.address.is_some_and(machine::is_here) {
+        // Workers behind NAT would be sent to this machine's private address, and could not be called back from there.
+        let must_be_given = cluster.networking.is_encrypted() && addresses.advertise_address.is_none();
+        if let Some(public) = cluster.advertise_address.filter(|_| must_be_given) {
+            return Err(Error::new(format!(
+                "other sites reached the backup's server at {public}, and this is another machine"
+            ))
+            .hint("say at which address they reach this one, also if it is the same: --advertise-address ADDRESS"));
+        }
         (cluster.address, cluster.address_is_given, cluster.advertise_address) = (None, false, None);
     }
     if !cluster.second_address.is_some_and(machine::is_here) {
@@ -69,4 +77,22 @@ fn rename(cluster: &mut Cluster, name: String) -> Result<()> {
         None => cluster.node_name = Some(name).filter(|name| name != "node-1"),
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use keelson_supervisor::cluster::networking::Encryption;
+
+    use super::*;
+
+    #[test]
+    fn the_public_address_of_a_server_of_sites_is_not_dropped_unasked() {
+        let root = tempfile::tempdir().expect("a directory");
+        let (layout, mut cluster) = (Layout::new(root.path()), Cluster::new(0, Network::Host, 1, 1, "/".into()));
+        (cluster.address, cluster.advertise_address) = (Some([203, 0, 113, 5].into()), Some([203, 0, 113, 10].into()));
+        cluster.networking.encryption = Some(Encryption { revision: 1, enabled: true });
+        let error =
+            fit(&layout, &layout, &mut cluster, None, &machine::Addresses::default()).expect_err("it has to be given");
+        assert!(error.to_string().contains("203.0.113.10"), "{error}");
+    }
 }

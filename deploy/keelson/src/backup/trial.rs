@@ -8,7 +8,7 @@
 use std::path::PathBuf;
 
 use keelson_cli::{Error, Result};
-use keelson_supervisor::cluster::{Cluster, Flags, Layout, Network, Settings};
+use keelson_supervisor::cluster::{Cluster, Flags, Layout, Network, Networking, Settings};
 use keelson_supervisor::{files, incarnation};
 
 pub const NOTICE: &str = "This is a trial restore: only its API runs, on loopback, and it reaches no other machine. \
@@ -46,7 +46,7 @@ pub fn isolate(draft: &Layout, real: &Cluster, slot: u8, encryption: Option<Path
         settings: Some(Settings { given: flags.clone(), ..Settings::default() }),
         extra_flags: flags,
         ranges: real.ranges,
-        networking: real.networking.clone(),
+        networking: Networking { encryption: None, ..real.networking.clone() },
         cluster_dns: real.cluster_dns,
         cluster_domain: real.cluster_domain.clone(),
         ..Cluster::new(slot, Network::Namespaces, 1, 1, real.binaries.clone())

@@ -74,6 +74,9 @@ pub async fn act(layout: &Layout, cluster: &Cluster, options: Options) -> Result
         pki::file_names(cluster).iter().map(|name| Certificate::read(layout, name)).collect::<Result<_>>()?;
     check(&target, &own, options.force)?;
     revoked::add(layout, &target.name, target.key_sha256.clone()).await?;
+    if let Some(node) = target.name.strip_prefix(NODE).filter(|_| cluster.networking.is_encrypted()) {
+        crate::wireguard::revoke_key(layout, node).await?;
+    }
     match target.key_sha256 {
         Some(_) => say!("This certificate of {:?} is revoked.", target.name),
         None => say!("All certificates that {:?} has now are revoked.", target.name),

@@ -12,14 +12,16 @@ use super::spelling;
 use crate::host::arguments::text;
 
 /// Keys that are flags of `up` or `join`.
-pub const FLAGS: [&str; 21] = [
+pub const FLAGS: [&str; 23] = [
     "advertise-address",
     "allow-overlap",
+    "behind-nat",
     "binaries",
     "cluster-cidr",
     "cluster-dns",
     "cluster-domain",
     "disable",
+    "encrypt-network",
     "members",
     "name",
     "network",

@@ -103,7 +103,7 @@ fn as_rows(entry: &Entry) -> Vec<(String, String)> {
         "runtimes" => ("nodeagent.runtime-handler".to_owned(), entry.runtime_handler()),
         "disable" => {
             let parts = entry.text().split(',').filter_map(|name| Part::from_str(name, false).ok()).collect();
-            (entry.key.clone(), disabled(&Networking { disabled: parts, node_ports: None }))
+            (entry.key.clone(), disabled(&Networking { disabled: parts, ..Networking::default() }))
         }
         "insecure-registries" => ("nodeagent.insecure-registry".to_owned(), entry.text()),
         "node-taints" => ("nodeagent.register-with-taints".to_owned(), entry.text()),
@@ -142,6 +142,7 @@ fn in_force(cluster: &Cluster) -> Vec<Row> {
             Some(cluster.networking.node_ports.as_deref().unwrap_or(DEFAULT_NODE_PORTS).to_owned()),
         ),
         ("disable", Some(disabled(&cluster.networking))),
+        ("encrypt-network", cluster.networking.encryption.map(|encryption| encryption.enabled.to_string())),
         ("cluster-dns", Some(cluster.dns_address().to_string())),
         ("cluster-domain", Some(cluster.domain().to_owned())),
         ("binaries", Some(cluster.binaries.display().to_string())),

@@ -108,6 +108,7 @@ async fn stop_containers(layout: &Layout, cluster: &Cluster, facts: &plan::Facts
 }
 
 async fn remove_kernel_state(layout: &Layout, cluster: &Cluster) -> Result<()> {
+    machine::wireguard::remove(layout, cluster).await?;
     network::remove(cluster).await?;
     mounts::unmount(|table| in_the_way(layout, table))?;
     for node in cluster.node_names() {

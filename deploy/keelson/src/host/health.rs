@@ -35,7 +35,7 @@ pub async fn probe(layout: &Layout, spec: &ProcessSpec) -> Result<Record, String
                 "containerd" => std::os::unix::net::UnixStream::connect(socket).map(drop),
                 // Whether it has a quorum is not up to this machine.
                 "raftstore" => Ok(()),
-                "nodeagent" | "nodeproxy" | "gateway" => {
+                "nodeagent" | "nodeproxy" | "gateway" | keelson_mesh::PROCESS => {
                     readyz(process.address("healthz-bind-address", "healthz-port"))
                 }
                 _ => connect(process.address("bind-address", "secure-port")).map(drop),

@@ -29,7 +29,7 @@ const REACHABLE: Duration = Duration::from_secs(10);
 pub struct Asked {
     /// This machine's new key, which nobody else has.
     pub key: String,
-    /// By which this machine reaches the cluster.
+    /// The cluster knows this machine by it.
     pub address: IpAddr,
     pub welcome: Welcome,
 }
@@ -46,6 +46,13 @@ impl From<Error> for Failure {
     }
 }
 
+/// What the machine wants to be.
+#[derive(Clone, Copy)]
+pub struct Kind {
+    pub is_witness: bool,
+    pub is_behind_nat: bool,
+}
+
 /// `from` are this machine's addresses, if the user named them.
 pub async fn ask(
     server: &str,
@@ -54,7 +61,7 @@ pub async fn ask(
     from: Option<PerFamily<IpAddr>>,
     slot: u8,
     returning: Option<Returning>,
-    is_witness: bool,
+    Kind { is_witness, is_behind_nat }: Kind,
 ) -> Result<Asked, Failure> {
     let mut stream = retry(REOPENING, REOPENING / 4, async || secure(server, token, from).await).await?;
     let address =
@@ -80,6 +87,8 @@ pub async fn ask(
         knows_incarnations: true,
         returning,
         is_witness,
+        knows_wireguard: true,
+        is_behind_nat,
     };
     let spoken = async {
         send(&mut stream, &message).await?;
@@ -101,7 +110,7 @@ pub async fn ask(
                     .into());
             }
             reach_server(&welcome).await?;
-            Ok(Asked { key: request.key, address, welcome: *welcome })
+            Ok(Asked { key: request.key, address: welcome.overlay_address.unwrap_or(address), welcome: *welcome })
         }
     }
 }
@@ -109,6 +118,7 @@ pub async fn ask(
 async fn reach_server(welcome: &Welcome) -> Result<()> {
     let Some(&server) = welcome.servers.first() else { return Ok(()) };
     let mut ports = vec![server.ports().api, server.ports().api_grpc];
+    ports.extend(welcome.overlay_address.iter().flat_map(|_| [server.ports().certificates, keelson_mesh::RELAY_PORT]));
     if welcome.server.is_some() {
         ports.extend([server.ports().store_client, server.ports().store_peer]);
     } else if welcome.witness.is_some() {

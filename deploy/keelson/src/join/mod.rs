@@ -21,7 +21,7 @@ use keelson_supervisor::{daemon, duplicate, files, incarnation, keys, machine};
 use crate::config::{self, ComponentFlags};
 use crate::host::slot;
 use crate::{fleet, store, up, upgrade};
-use admission::{Asked, Failure, ask};
+use admission::{Asked, Failure, Kind, ask};
 use returning::{Former, Return};
 
 #[derive(Args)]
@@ -36,6 +36,9 @@ pub struct Options {
     /// Join as a witness, which only votes in the store and needs no containerd. The token must be a witness's
     #[arg(long)]
     pub witness: bool,
+    /// Join with outgoing connections alone, also where no NAT is detected: behind a firewall, or with changing addresses
+    #[arg(long, conflicts_with = "witness")]
+    behind_nat: bool,
 
     /// The node's name [default: the machine's host name]
     #[arg(long, value_parser = cluster::any_node_name)]
@@ -141,7 +144,8 @@ async fn ask_for_admission(
 ) -> Result<Option<(Asked, Return)>> {
     let from = options.addresses.given()?.or(cluster.address.filter(|_| cluster.address_is_given).map(PerFamily::one));
     let told = former.map(|former| former.told.clone());
-    match (ask(&options.server, &options.token, name, from, cluster.slot, told, options.witness).await, former) {
+    let kind = Kind { is_witness: options.witness, is_behind_nat: options.behind_nat || cluster.is_behind_nat() };
+    match (ask(&options.server, &options.token, name, from, cluster.slot, told, kind).await, former) {
         (Ok(asked), None) => Ok(Some((asked, Return::Anew))),
         (Ok(asked), Some(former)) => {
             let how = former.decide(layout, &asked.welcome)?;
@@ -176,9 +180,11 @@ fn take_identity(layout: &Layout, identity: &str, Asked { key, welcome, .. }: &A
 
 fn take_settings(cluster: &mut Cluster, node: String, Asked { address, welcome, .. }: Asked) {
     (cluster.address, cluster.node_name) = (Some(address), None);
+    cluster.address_is_given &= welcome.overlay_address.is_none();
     cluster.cluster_dns = Some(welcome.cluster_dns);
     cluster.ranges = welcome.ranges;
-    cluster.networking = welcome.networking;
+    let encryption = welcome.networking.encryption.max(cluster.networking.encryption);
+    cluster.networking = cluster::Networking { encryption, ..welcome.networking };
     cluster.cluster_domain = welcome.cluster_domain;
     let mut members = None;
     if let Some(server) = welcome.server {

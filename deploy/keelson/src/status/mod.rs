@@ -17,7 +17,7 @@ use keelson_supervisor::{api, hangs, machine, manifests};
 use serde::Serialize;
 
 use crate::host::{health, integrity, logs};
-use crate::{doctor, fleet, images, store};
+use crate::{doctor, fleet, images, store, wireguard};
 use standing::Standing;
 
 #[derive(Default, Serialize)]
@@ -37,6 +37,8 @@ struct Status {
     store_members: Vec<Member>,
     api_servers: Vec<ApiServer>,
     nodes: Vec<NodeSummary>,
+    #[serde(skip_serializing_if = "wireguard::Reports::is_empty")]
+    wireguard: wireguard::Reports,
 }
 
 #[derive(Default, Serialize)]
@@ -145,6 +147,10 @@ pub async fn status(layout: &Layout, format: Format) -> Result<()> {
         status.problems.extend(pod_traffic::problems(&cluster));
     }
     status.problems.extend(nodes.into_iter().flatten().flat_map(|node| problems_elsewhere(&cluster, node)));
+    status.wireguard = wireguard::reports(layout, &cluster);
+    status
+        .problems
+        .extend(nodes.into_iter().flatten().flat_map(|node| wireguard::problems(&cluster, &status.wireguard, node)));
     for (url, nodes) in servers {
         let error = nodes.err().map(|error| error.to_string());
         status.problems.extend(error.iter().map(|error| format!("API server {url}: {error}")));
@@ -276,6 +282,7 @@ impl Status {
             let state = if *ready { "Ready" } else { "NotReady" };
             lines.push(format!("{name:<24} {state:<10} {address:<18} {pod_cidr:<18} {version}"));
         }
+        lines.extend(wireguard::lines(&self.wireguard));
         lines
     }
 }

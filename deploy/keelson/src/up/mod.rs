@@ -25,7 +25,7 @@ use crate::backup::{self, trial};
 use crate::config::{self, node_metadata};
 use crate::host::{integrity, permissions, person};
 use crate::status::damaged_store;
-use crate::{doctor, store, upgrade};
+use crate::{doctor, store, upgrade, wireguard};
 use options::configure;
 
 pub use options::Options;
@@ -55,6 +55,9 @@ pub async fn up(layout: &Layout, options: Options) -> Result<()> {
     let check = if is_witness { machine::check_witness } else { machine::check };
     let facts = progress.step("Checking the machine", async { check(&binaries) }).await?;
     duplicate::check(layout, options.moved).await?;
+    if let Some(enable) = options.networking.asked_encryption() {
+        wireguard::check_switch(layout, enable).await?;
+    }
     let taken_up =
         async { Ok((files::lock(&layout.configuration())?, configure(layout, &options, binaries, &facts)?)) };
     // Held to the end: of two that make one cluster, the second takes up what the first has made.
@@ -122,7 +125,7 @@ pub async fn serve(layout: &Layout, cluster: &Cluster, facts: &Facts, progress: 
     second_family::publish(&api::client(layout)?, cluster).await;
     node_metadata::apply(&api::client(layout)?, cluster).await;
     waiting::mention_uninitialized(cluster, &api::client(layout)?).await;
-    Ok(())
+    wireguard::share_setting(layout, cluster).await
 }
 
 async fn start_server(layout: &Layout, cluster: &Cluster, facts: &Facts, progress: &mut Progress) -> Result<()> {
@@ -157,6 +160,10 @@ pub async fn work(layout: &Layout, cluster: &Cluster, progress: &mut Progress) -
     rollout::guarded(layout, cluster, start_worker(layout, cluster, progress)).await?;
     node_metadata::apply(&api::client(layout)?, cluster).await;
     waiting::mention_uninitialized(cluster, &api::client(layout)?).await;
+    wireguard::share_setting(layout, cluster).await?;
+    if let Some(address) = cluster.address.filter(|_| cluster.is_behind_nat()) {
+        say!("\nThis machine is behind NAT. Other nodes reach it at {address}, through the encrypted network.");
+    }
     say!("\nThis machine is the node {} of the cluster.\n", cluster.node_names()[0]);
     Ok(())
 }

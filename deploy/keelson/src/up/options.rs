@@ -38,7 +38,7 @@ pub struct Options {
     ranges: ranges::Options,
 
     #[command(flatten)]
-    networking: networking::Options,
+    pub(super) networking: networking::Options,
 
     /// DNS domain of the cluster's Services [default: cluster.local]
     #[arg(long, value_name = "DOMAIN", value_parser = domain)]
@@ -123,6 +123,8 @@ pub fn configure(layout: &Layout, options: &Options, binaries: PathBuf, facts: &
     }
     cluster.binaries = binaries;
     options.networking.give(&mut cluster.networking, supervisor::is_running(layout))?;
+    let is_server = cluster.is_server();
+    options.networking.give_encryption(&mut cluster.networking, is_server)?;
     options.addresses.refuse_ranges(&cluster.ranges, ranges_before)?;
     options.addresses.give(layout, &mut cluster)?;
     options.flags.give(&mut cluster, layout, facts)?;

@@ -44,7 +44,7 @@ pub async fn turn(layout: &Layout, back: bool) -> Result<()> {
     supervisor::end(layout).await;
     if !kept::has_gateway(layout) && !cluster.is_witness {
         // The earlier release would neither stop it nor know it.
-        processes::end_gateways(layout, &cluster, &machine::facts(), |_| false).await;
+        processes::end_of_kind(layout, &cluster, &machine::facts(), gateway::NAME, |_| false).await;
         network::remove_gateway_address(&cluster).await?;
         gateway::forget_flags(&mut cluster);
         cluster.save(layout)?;

@@ -120,6 +120,7 @@ async fn is_well(layout: &Layout, cluster: &Cluster, process: &ProcessSpec) -> R
         "scheduler" => listens(ports.scheduler),
         "containerd" => std::os::unix::net::UnixStream::connect(layout.containerd_socket(process.owner())).map(drop),
         "gateway" => is_ready(pid, ports.gateway_health),
+        keelson_mesh::PROCESS => is_ready(pid, ports.tunnel_health),
         "nodeproxy" => is_ready(pid, ports.proxy_health),
         _ => is_ready(pid, ports.node_health),
     };

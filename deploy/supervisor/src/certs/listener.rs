@@ -18,6 +18,7 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::{report, revoked};
+use crate::cluster::networking::Encryption;
 use crate::cluster::{Cluster, Layout, Server, servers};
 use crate::fleet::channel;
 use crate::pki::{Authority, Certificate, Subject, witness_admission};
@@ -55,6 +56,8 @@ pub struct Reply {
     /// For a witness: the cluster has removed it.
     #[serde(default)]
     pub is_removed: bool,
+    #[serde(default)]
+    pub encryption: Option<Encryption>,
 }
 
 /// Its configurations do not compare incarnations.
@@ -81,7 +84,7 @@ pub async fn ask(
     let asked = async {
         let config = identity(layout, &cluster.identity_name())?.client_config().map_err(io::Error::other)?;
         let socket = if server.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
-        if let Some(address) = cluster.address {
+        if let Some(address) = cluster.address.filter(|_| !cluster.is_behind_nat()) {
             socket.bind(SocketAddr::new(address, 0))?;
         }
         let name = "kubernetes".try_into().expect("a name");
@@ -146,6 +149,9 @@ async fn respond(layout: &Layout, cluster: &Cluster, shown: &[u8], peer: IpAddr,
     if incarnation_of(shown) > cluster.incarnation || request.incarnation.is_some_and(|it| it != cluster.incarnation) {
         return Err(Error::new("this server is of another incarnation of the cluster"));
     }
+    // A node behind NAT keeps the address that it got when it joined.
+    let mut certified = Certificate::of_der(shown).into_iter().flat_map(|certificate| certificate.addresses);
+    let peer = certified.find(|address| keelson_mesh::is_overlay_address(node, *address)).unwrap_or(peer);
     // It may have joined after the backup was taken.
     let follows = request.incarnation.is_some() && incarnation_of(shown) < cluster.incarnation;
     if request.incarnation.is_some() {
@@ -189,5 +195,12 @@ async fn respond_to_witness(
 
 fn reply(layout: &Layout, cluster: &Cluster, certificate: Option<String>) -> Result<Reply> {
     let (authorities, cluster_id) = (files::text(&layout.pki_file("ca", "crt"))?, incarnation::cluster_id(layout).ok());
-    Ok(Reply { authorities, certificate, cluster_id, virtual_ip: cluster.virtual_ip, ..Reply::default() })
+    Ok(Reply {
+        authorities,
+        certificate,
+        cluster_id,
+        virtual_ip: cluster.virtual_ip,
+        encryption: cluster.networking.encryption,
+        ..Reply::default()
+    })
 }

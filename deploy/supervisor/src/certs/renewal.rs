@@ -1,15 +1,18 @@
 //! Keeps this machine's certificates fresh.
 
 use std::net::SocketAddr;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
 use keelson_cli::{Error, Result, say};
 use keelson_process::{Stamps, next_poll};
 use rand::seq::SliceRandom;
+use tokio::sync::watch;
 
 use super::report::{self, Report};
 use super::{authorities, listener};
+use crate::cluster::networking::Encryption;
 use crate::cluster::{Cluster, Followed, Layout, Mark, Network, servers};
 use crate::pki::{self, Certificate, Pair, Pairs, SigningRequest, kubeconfig};
 use crate::{files, incarnation, keys, machine};
@@ -21,6 +24,9 @@ const LONE_ROUND: Duration = Duration::from_secs(2);
 /// After so many rounds all is said again: a Node may have been made anew, a log set aside.
 const ROUNDS: u32 = 100;
 const CA_WARNING: SignedDuration = SignedDuration::from_hours(24 * 365);
+
+/// On a worker, this is the latest setting that any server has sent.
+pub(crate) static ENCRYPTION_OF_SERVERS: LazyLock<watch::Sender<Option<Encryption>>> = LazyLock::new(Default::default);
 
 /// Before a start: says what no renewal can put right.
 pub fn check(layout: &Layout, cluster: &Cluster) -> Result<()> {
@@ -152,8 +158,9 @@ async fn ask(layout: &Layout, cluster: &Cluster, socket: SocketAddr, anyway: boo
     let node = &cluster.identity_name();
     let odd =
         || Error::new(format!("{socket} sent no certificate that is valid now")).hint("compare the machines' clocks");
-    let listener::Reply { authorities, cluster_id, virtual_ip, servers: listed, is_removed, .. } =
+    let listener::Reply { authorities, cluster_id, virtual_ip, servers: listed, is_removed, encryption, .. } =
         listener::ask(layout, cluster, socket, None).await?;
+    ENCRYPTION_OF_SERVERS.send_modify(|latest| *latest = encryption.max(*latest));
     if is_removed {
         return Mark::Removed.set(layout).and(Err(Mark::Removed.rejection()));
     }

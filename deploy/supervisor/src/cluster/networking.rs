@@ -1,10 +1,10 @@
-//! What can be chosen of a cluster's network after it was created: the NodePort range, and the parts that are left to others.
-//! A machine that joins takes both from the server that lets it in.
+//! What can be chosen of a cluster's network after it was created: the NodePort range, the parts that are left to others, and
+//! encryption. A machine that joins takes these from the server that lets it in.
 
 use std::collections::BTreeSet;
 
 use clap::{Args, ValueEnum};
-use keelson_cli::{Error, Result};
+use keelson_cli::{Error, Result, say};
 use serde::{Deserialize, Serialize};
 
 pub const DEFAULT_NODE_PORTS: &str = "30000-32767";
@@ -38,11 +38,33 @@ pub struct Networking {
     /// `FIRST-LAST`, if it is not the default.
     pub node_ports: Option<String>,
     pub disabled: BTreeSet<Part>,
+    /// This is `None` until encryption is first switched on.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub encryption: Option<Encryption>,
+}
+
+/// A machine follows only a greater value than its own, so a server that is restored from an earlier backup switches nothing off.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Encryption {
+    /// This is the Unix time of the change, or more if the clock was behind.
+    pub revision: i64,
+    pub enabled: bool,
+}
+
+impl Encryption {
+    pub fn as_flags(self) -> [String; 2] {
+        let flag = if self.enabled { "--encrypt-network" } else { "--no-encrypt-network" };
+        [flag.to_owned(), format!("--encryption-revision={}", self.revision)]
+    }
 }
 
 impl Networking {
     pub fn is_default(&self) -> bool {
         *self == Self::default()
+    }
+
+    pub fn is_encrypted(&self) -> bool {
+        self.encryption.is_some_and(|encryption| encryption.enabled)
     }
 
     pub fn has(&self, part: Part) -> bool {
@@ -66,6 +88,19 @@ pub struct Options {
     /// Built-in parts of the network that you replace with others; replaces the list of earlier commands
     #[arg(long, value_name = "PARTS", value_enum, value_delimiter = ',')]
     disable: Vec<Part>,
+
+    /// Encrypt the traffic of pods and Services between nodes with WireGuard, and let workers join from behind NAT. Give it on one
+    /// server, and all machines follow
+    #[arg(long)]
+    encrypt_network: bool,
+
+    /// Switch the encryption of the network off again, on all machines
+    #[arg(long, conflicts_with = "encrypt_network")]
+    no_encrypt_network: bool,
+
+    /// The supervisor gives this when it passes on another machine's change
+    #[arg(long, hide = true)]
+    encryption_revision: Option<i64>,
 }
 
 fn port_range(text: &str) -> Result<String, String> {
@@ -77,6 +112,35 @@ fn port_range(text: &str) -> Result<String, String> {
 }
 
 impl Options {
+    /// Returns whether the user asks for encryption or for none.
+    pub fn asked_encryption(&self) -> Option<bool> {
+        let is_asked = (self.encrypt_network || self.no_encrypt_network) && self.encryption_revision.is_none();
+        is_asked.then_some(self.encrypt_network)
+    }
+
+    /// Call it after [`Options::give`].
+    pub fn give_encryption(&self, networking: &mut Networking, is_server: bool) -> Result<()> {
+        let mut revision = self.encryption_revision;
+        match self.asked_encryption().is_some_and(|asked| asked != networking.is_encrypted()) {
+            true if is_server => {
+                let next = networking.encryption.map_or(0, |before| before.revision.saturating_add(1));
+                revision = Some(next.max(jiff::Timestamp::now().as_second()));
+            }
+            // One configuration file may serve all machines, so this is no error.
+            true => {
+                say!("\nThe encryption of the network is NOT changed: only a server can switch it, for all machines.")
+            }
+            false => {}
+        }
+        let given = revision.map(|revision| Encryption { revision, enabled: self.encrypt_network });
+        networking.encryption = networking.encryption.max(given);
+        if networking.is_encrypted() && !networking.has(Part::Cni) {
+            return Err(Error::new("only the built-in pod network can be encrypted")
+                .hint("with `--disable cni`, use the encryption of your own CNI plugin"));
+        }
+        Ok(())
+    }
+
     /// What is not given stays as it was.
     pub fn give(&self, networking: &mut Networking, is_running: bool) -> Result<()> {
         if let Some(range) = &self.service_node_port_range {
@@ -110,6 +174,32 @@ mod tests {
         assert!(disabling(&[Part::None]).give(&mut networking, true).is_err());
         disabling(&[Part::None]).give(&mut networking, false)?;
         assert!(networking.is_default());
+        Ok(())
+    }
+
+    #[test]
+    fn only_a_server_or_a_later_revision_switches_the_encryption() -> Result<()> {
+        let mut networking = Networking::default();
+        for (enable, encryption_revision, is_server, expected) in [
+            (true, None, false, false),
+            (true, None, true, true),
+            (false, None, false, true),
+            (false, Some(1), false, true),
+            (false, Some(1 << 40), false, false),
+            (true, None, true, true),
+        ] {
+            let options = Options {
+                encrypt_network: enable,
+                no_encrypt_network: !enable,
+                encryption_revision,
+                ..Options::default()
+            };
+            options.give_encryption(&mut networking, is_server)?;
+            Options::default().give_encryption(&mut networking, true)?;
+            assert_eq!(networking.is_encrypted(), expected, "{enable} {encryption_revision:?} {is_server}");
+        }
+        networking.disabled.insert(Part::Cni);
+        assert!(Options::default().give_encryption(&mut networking, true).is_err());
         Ok(())
     }
 

@@ -21,6 +21,7 @@ pub struct Ports {
     pub node_health: u16,
     pub proxy_health: u16,
     pub gateway_health: u16,
+    pub tunnel_health: u16,
 }
 
 impl Ports {
@@ -40,6 +41,7 @@ impl Ports {
             node_health: port(10248, 71),
             proxy_health: port(10256, 72),
             gateway_health: port(10253, 73),
+            tunnel_health: port(10252, 74),
         }
     }
 
@@ -68,6 +70,7 @@ mod tests {
             let members = |first| (first..first + 9).collect::<Vec<u16>>();
             let mut all = vec![ports.api, ports.api_grpc, ports.join, ports.controllers, ports.scheduler];
             all.extend([ports.certificates, ports.node, ports.node_health, ports.proxy_health, ports.gateway_health]);
+            all.push(ports.tunnel_health);
             for first in [ports.store_client, ports.store_peer, ports.store_health] {
                 all.extend(members(first));
             }

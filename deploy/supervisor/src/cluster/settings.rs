@@ -17,9 +17,10 @@ use super::ranges::Ranges;
 use super::{Layout, PerFamily, Ports};
 use crate::files;
 
-/// The version of `cluster.json`; a newer one is refused.
-const FORMAT: u32 = 5;
-/// Of every machine but a witness, which an earlier release would take for a server.
+/// The version of `cluster.json`; a newer one is refused. An earlier release would run an encrypted node unencrypted.
+const FORMAT: u32 = 6;
+const WITNESS_FORMAT: u32 = 5;
+/// Of every other machine but a witness, which an earlier release would take for a server.
 const INCARNATION_FORMAT: u32 = 4;
 /// Of a cluster that has never been restored or recovered. An earlier release would take any other for the first incarnation.
 const IPV6_FORMAT: u32 = 3;
@@ -228,10 +229,17 @@ impl Cluster {
 
     pub fn save(&self, layout: &Layout) -> Result<()> {
         let format = match self.ranges {
-            _ if self.is_witness => FORMAT,
+            _ if self.is_witness => WITNESS_FORMAT,
+            _ if self.networking.is_encrypted() => FORMAT,
             _ if self.incarnation > 0 || self.is_trial => INCARNATION_FORMAT,
             ranges if ranges.has(Family::V6) => IPV6_FORMAT,
-            ranges if ranges.is_default() && self.node_name.is_none() => self.format,
+            ranges if ranges.is_default() && self.node_name.is_none() => {
+                if self.format == FORMAT {
+                    FIRST_FORMAT
+                } else {
+                    self.format
+                }
+            }
             _ => IPV4_FORMAT,
         };
         let text = serde_json::to_vec_pretty(&Self { format, ..self.clone() }).expect("a cluster is always JSON");
@@ -282,6 +290,12 @@ impl Cluster {
     /// Whether the machine has a member of the store, as servers and witnesses do.
     pub fn has_store(&self) -> bool {
         self.joined.as_ref().is_none_or(|joined| joined.members.is_some())
+    }
+
+    /// Whether the node's address exists only inside the encrypted network.
+    pub fn is_behind_nat(&self) -> bool {
+        let is_overlay = |address| keelson_mesh::is_overlay_address(&self.machine_name(), address);
+        self.networking.encryption.is_some() && self.address.is_some_and(is_overlay)
     }
 
     /// Whether the cluster can have no server but this machine.

@@ -4,10 +4,12 @@
 
 mod boot;
 pub mod conditions;
+pub mod encryption;
 mod fencing;
 pub mod pod_traffic;
 mod restarts;
 pub mod second_family;
+mod shared_network;
 mod stopping;
 mod surveillance;
 mod trial_relay;
@@ -26,7 +28,7 @@ use crate::cluster::{Cluster, Layout};
 use crate::join::listener;
 use crate::plan::{self, Stage, gateway};
 use crate::processes::supervisor::{self, NAME};
-use crate::processes::{Record, end_gateways};
+use crate::processes::{Record, end_of_kind};
 use crate::store::room;
 use crate::{files, fleet, incarnation, machine, manifests, runtime};
 
@@ -77,7 +79,7 @@ async fn supervise(layout: Layout) -> Result<()> {
         if !cluster.is_trial {
             running_chores.get_or_insert_with(|| tokio::spawn(chores(layout.clone(), cluster.clone())));
         }
-        end_gateways(&layout, &cluster, &facts, |node| gateway::runs_on(&cluster, node)).await;
+        end_unplanned(&layout, &cluster, &facts).await;
         let (stage, stages) = watch::channel(None::<Stage>);
         let tasks: Vec<_> = plan::processes(&cluster, &layout, &facts)
             .into_iter()
@@ -121,6 +123,17 @@ async fn supervise(layout: Layout) -> Result<()> {
             }
         }
         return files::remove(&layout.process_record(NAME));
+    }
+}
+
+/// Ends the gateways and the tunnels that have been switched off.
+async fn end_unplanned(layout: &Layout, cluster: &Cluster, facts: &plan::Facts) {
+    end_of_kind(layout, cluster, facts, gateway::NAME, |node| gateway::runs_on(cluster, node)).await;
+    if !cluster.networking.is_encrypted() {
+        end_of_kind(layout, cluster, facts, keelson_mesh::PROCESS, |_| false).await;
+        if let Err(error) = machine::wireguard::remove(layout, cluster).await {
+            tracing::error!(%error, "what is left of the encrypted network may block the traffic of pods");
+        }
     }
 }
 

@@ -4,34 +4,24 @@
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Node;
-use keelson_cli::{in_time, retry, say};
-use keelson_client::{Client, Patch, Resource};
-use serde_json::json;
+use keelson_cli::{retry, say};
+use keelson_client::Client;
 
+use super::shared_network;
 use crate::api;
 use crate::cluster::{Cluster, Ranges};
 
 const ANNOTATION: &str = "keelson.dev/ranges";
-const DEFAULT: &str = "kubernetes";
-const TIMEOUT: Duration = Duration::from_secs(10);
+const POLL: Duration = Duration::from_millis(200);
 /// The leading controllers may be those of another server, which has to follow first.
 const ALLOCATION: Duration = Duration::from_secs(60);
-
-fn service_cidrs() -> Resource {
-    Resource::new("networking.k8s.io", "v1", "servicecidrs")
-}
 
 /// A server's part. A failure is a warning: the machine itself is up.
 pub async fn publish(client: &Client, cluster: &Cluster) {
     if cluster.ranges.pods.second.is_none() {
         return;
     }
-    let ranges = serde_json::to_string(&cluster.ranges).expect("ranges are always JSON");
-    let patch = Patch::Merge(json!({ "metadata": { "annotations": { ANNOTATION: ranges } } }));
-    let objects = client.dynamic(&service_cidrs(), "");
-    let tell = async || in_time("tell the other machines the ranges", TIMEOUT, objects.patch(DEFAULT, &patch)).await;
-    // A new cluster's API server makes the object while it serves already.
-    if let Err(error) = retry(TIMEOUT, TIMEOUT / 50, tell).await {
+    if let Err(error) = shared_network::write(client, ANNOTATION, &cluster.ranges).await {
         return say!("Warning: {error}. Run `keelson up` again.");
     }
     wait_for_pod_cidrs(client, &cluster.node_names()).await;
@@ -45,15 +35,14 @@ async fn wait_for_pod_cidrs(client: &Client, names: &[String]) {
             && pod_cidrs.is_some_and(|all| all.len() == 1)
     };
     let allocated = async || api::nodes(client).await.ok().filter(|nodes| !nodes.iter().any(has_only_one)).ok_or(());
-    if retry(ALLOCATION, TIMEOUT / 50, allocated).await.is_err() {
+    if retry(ALLOCATION, POLL, allocated).await.is_err() {
         say!("Warning: this machine has no second podCIDR yet. See `keelson logs controllers` on the servers.");
     }
 }
 
 /// The cluster's ranges, if they are `own` with a second family.
 pub async fn published(client: &Client, own: &Ranges) -> Option<Ranges> {
-    let object = client.dynamic(&service_cidrs(), "").get(DEFAULT).await.ok()?;
-    let ranges: Ranges = serde_json::from_str(object["metadata"]["annotations"][ANNOTATION].as_str()?).ok()?;
+    let ranges: Ranges = shared_network::read(client, ANNOTATION).await?;
     let has_same_first = (ranges.pods.first, ranges.services.first) == (own.pods.first, own.services.first);
     (has_same_first && ranges.pods.second.is_some()).then_some(ranges)
 }

@@ -1,5 +1,5 @@
 //! What the supervisor keeps an eye on beside its processes: which servers the cluster has, whether the machine still has its
-//! addresses, whether the cluster has gained an IP family, and whether the machine was removed from the cluster or is a duplicate.
+//! addresses, whether the cluster has gained an IP family or encryption, and whether the machine was removed or is a duplicate.
 
 use std::ffi::OsStr;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use keelson_process::identity::incarnation::ANNOTATION;
 use keelson_process::next_poll;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::second_family;
+use super::{encryption, second_family};
 use crate::cluster::{Cluster, Layout, Mark, Network, REMOVED, Server, servers};
 use crate::pki::kubeconfig;
 use crate::processes::supervisor;
@@ -20,7 +20,7 @@ use crate::{api, duplicate, incarnation, machine};
 
 const PERIOD: Duration = Duration::from_secs(2);
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// After this machine could not take up the second family.
+/// After this machine could not take up a change of the network.
 const RETRY: Duration = Duration::from_secs(60);
 /// Where the API servers list those of them that work.
 const SERVERS: &str = "keelson.dev/servers";
@@ -78,6 +78,13 @@ async fn follow_cluster(layout: &Layout, cluster: &Cluster) {
             up(layout, cluster, &ranges.as_flags()).await;
             next_attempt = Instant::now() + RETRY;
         }
+        if Instant::now() >= next_attempt
+            && let Ok(Some(setting)) = timeout(TIMEOUT, encryption::later_setting(&client, cluster)).await
+        {
+            tracing::info!(setting.enabled, "a server has switched the encryption of the network");
+            up(layout, cluster, &setting.as_flags()).await;
+            next_attempt = Instant::now() + RETRY;
+        }
         sleep(PERIOD).await;
     }
 }
@@ -122,6 +129,9 @@ async fn follow_address(layout: &Layout, cluster: &Cluster) {
         next_poll(PERIOD).await;
         if keeps_its_only_address(cluster) && duplicate::refuse(layout).is_ok() {
             continue;
+        }
+        if let Err(error) = machine::network::ensure_overlay_addresses(cluster).await {
+            tracing::warn!(%error, "other nodes cannot reach this one");
         }
         stop_if_duplicate(layout, cluster, None).await;
         let (own, before) = (layout.clone(), cluster.clone());

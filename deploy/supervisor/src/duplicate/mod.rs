@@ -63,6 +63,8 @@ pub async fn check(layout: &Layout, has_moved: bool) -> Result<()> {
     let Some(cluster) = Cluster::load(layout)?.filter(|cluster| cluster.network == Network::Host) else {
         return Ok(());
     };
+    // A reboot takes these away, which says nothing of where the machine is.
+    machine::network::ensure_overlay_addresses(&cluster).await?;
     let (hardware, lost) = (Hardware::of_this_machine(), lost_address(&cluster));
     let is_other_hardware = hardware.differs_from(&Hardware::recorded(layout));
     // An original that has found its copy running needs no flag once that is off. It does not start by itself, since the copy may
@@ -82,6 +84,7 @@ pub async fn check(layout: &Layout, has_moved: bool) -> Result<()> {
     }
     // A cluster of one machine has nobody whom a copy could deceive.
     let has_others = !cluster.is_alone() || !Contacts::load(layout).workers.is_empty();
+    let lost = lost.or(cluster.address.filter(|_| cluster.is_behind_nat()));
     if let Some(lost) = lost.filter(|_| is_other_hardware && has_others && !has_moved) {
         let node = &cluster.machine_name();
         return Err(mark(

@@ -74,6 +74,12 @@ pub struct Request {
     /// Whether it wants to be a witness. The token must say the same.
     #[serde(default)]
     pub is_witness: bool,
+    /// Whether it can take part in an encrypted network.
+    #[serde(default)]
+    pub knows_wireguard: bool,
+    /// Whether it wants an overlay address even if the cluster sees its own.
+    #[serde(default)]
+    pub is_behind_nat: bool,
 }
 
 /// What a machine says of itself that has been in a cluster.

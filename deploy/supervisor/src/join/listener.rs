@@ -15,9 +15,11 @@ use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 
 use super::line::Request;
-use super::protocol::{ForServer, ForWitness, PROTOCOL, Reply, STATED_VERSION, TIMEOUT, Welcome, receive, send};
+use super::protocol::{
+    ForServer, ForWitness, PROTOCOL, Rejection, Reply, STATED_VERSION, TIMEOUT, Welcome, receive, send,
+};
 use super::token::{self, Role};
-use super::{pinned, reach, shared};
+use super::{nat, pinned, reach, shared};
 use crate::cluster::{self, Cluster, Layout, Member, OfFamily, Server, is_founders_name, servers, url};
 use crate::pki::{Authority, Subject, api_names};
 use crate::store::{self, Access};
@@ -30,12 +32,10 @@ const AFTER_ERROR: Duration = Duration::from_secs(1);
 /// Clocks that differ by more make certificates and tokens end at odd times.
 const CLOCKS: u64 = 300;
 
-/// Why a machine is sent away, and what its administrator can do.
-type Rejection = (String, String);
-
 /// What a machine gets beyond what every machine gets.
 enum Grant {
-    Worker,
+    /// With its overlay address, if it is behind NAT.
+    Worker(Option<IpAddr>),
     Server(ForServer),
     /// With the ID of its admission.
     Witness(String, ForWitness),
@@ -124,7 +124,7 @@ async fn check(layout: &Layout, cluster: &Cluster, request: &Request, peer: IpAd
         let what_to_do = "type the command as `keelson token create` printed it: --witness goes with a witness's token";
         return refuse(format!("the token is a {role}'s"), what_to_do);
     }
-    may_be_called(&request.node, request.address, peer, &api_names(cluster))?;
+    may_be_called(&request.node, &api_names(cluster))?;
     let version = request.version.trim_end_matches(shared::KNOWS_KEYRING);
     if request.protocol != PROTOCOL || !are_neighbours(version, STATED_VERSION) {
         let why = format!("this machine has keelson {version}, and the cluster {VERSION}");
@@ -136,6 +136,12 @@ async fn check(layout: &Layout, cluster: &Cluster, request: &Request, peer: IpAd
     }
     if cluster.ranges.has(Family::V6) && !request.knows_ipv6 {
         return refuse(format!("this machine's keelson {version} knows no IPv6"), "install the cluster's version here");
+    }
+    if cluster.networking.is_encrypted() && !request.knows_wireguard && role != Role::Witness {
+        return refuse(
+            "this machine's keelson cannot encrypt the network".to_owned(),
+            "install the cluster's version here",
+        );
     }
     if role == Role::Server && cluster.incarnation > 0 && !request.knows_incarnations {
         let why =
@@ -155,6 +161,8 @@ async fn check(layout: &Layout, cluster: &Cluster, request: &Request, peer: IpAd
         Ok(nodes) => nodes,
         Err(error) => return refuse(format!("the cluster is not well: {error}"), "see `keelson status` there"),
     };
+    let overlay_address = nat::admit(cluster, request, peer, role, &nodes)?;
+    let address = overlay_address.unwrap_or(peer);
     let same = nodes.iter().find(|node| node.metadata.name.as_deref() == Some(&request.node));
     if role == Role::Witness && same.is_some() {
         return refuse(
@@ -164,8 +172,8 @@ async fn check(layout: &Layout, cluster: &Cluster, request: &Request, peer: IpAd
     }
     // The store may be from before a server got another address.
     let may_have_moved = |node| role == Role::Server && request.returning.is_some() && !api::is_ready(node);
-    if cluster.node_names().contains(&request.node) && Some(request.address) != cluster.address
-        || same.is_some_and(|node| api::address(node) != Some(request.address) && !may_have_moved(node))
+    if cluster.node_names().contains(&request.node) && Some(address) != cluster.address
+        || same.is_some_and(|node| api::address(node) != Some(address) && !may_have_moved(node))
     {
         let why = format!("the cluster has a node {} already, on another machine", request.node);
         let remove = format!("keelson node remove {}", quoted(&request.node));
@@ -181,22 +189,23 @@ async fn check(layout: &Layout, cluster: &Cluster, request: &Request, peer: IpAd
     };
     let has_member =
         has_member(layout, cluster, request).await.map_err(not_well)? && (role == Role::Server || admitted.is_some());
-    if let Some(before) = member_before(&members, &request.node, request.address).filter(|_| !has_member) {
-        let was_server = member_before(&of_servers, &request.node, request.address).is_some();
+    if let Some(before) = member_before(&members, &request.node, address).filter(|_| !has_member) {
+        let was_server = member_before(&of_servers, &request.node, address).is_some();
         let former = if was_server { Role::Server } else { Role::Witness };
         let why = format!(
             "a machine of this name or address was the {former} {before}, and the store still counts on its data"
         );
         return refuse(why, &format!("first type on a server: keelson node remove {}", quoted(before)));
     }
-    if let Some(machine) = request.slot.map(|slot| Server { address: peer, slot })
+    if let Some(machine) = request.slot.filter(|_| overlay_address.is_none()).map(|slot| Server { address, slot })
         && let Some(closed) = reach::closed(machine, reach::ports(machine, role)).await
     {
-        let what_to_do = "open that in this machine's firewall, or name another of its addresses with --node-ip";
+        let what_to_do = "open that in this machine's firewall, or name another of its addresses with --node-ip; \
+                          in an encrypted network, a worker with --behind-nat needs no open port";
         return refuse(format!("the cluster cannot reach this machine, {closed}"), what_to_do);
     }
     if role == Role::Worker {
-        return Ok(Grant::Worker);
+        return Ok(Grant::Worker(overlay_address));
     }
     if role == Role::Witness {
         let machine = Server { address: peer, slot: request.slot.unwrap_or(0) };
@@ -241,8 +250,8 @@ fn are_neighbours(one: &str, other: &str) -> bool {
     numbers(one).zip(numbers(other)).is_some_and(|(one, other)| one.0 == other.0 && one.1.abs_diff(other.1) <= 1)
 }
 
-/// A machine gets a certificate for its own name and address, or it could pass for another one.
-fn may_be_called(node: &str, address: IpAddr, peer: IpAddr, api_names: &[String]) -> Result<(), Rejection> {
+/// A machine gets a certificate for its own name, or it could pass for another one.
+fn may_be_called(node: &str, api_names: &[String]) -> Result<(), Rejection> {
     let other_name = "give the machine another name: --name".to_owned();
     if let Err(why) = cluster::any_node_name(node) {
         return Err((format!("{node:?} cannot be a node's name: {why}"), other_name));
@@ -252,10 +261,6 @@ fn may_be_called(node: &str, address: IpAddr, peer: IpAddr, api_names: &[String]
     }
     if is_founders_name(node) || cluster::COMPONENT_NAMES.contains(&node) {
         return Err((format!("{node} is the name of a part of the cluster"), other_name));
-    }
-    if address != peer {
-        let why = format!("the machine calls itself {address}, and the cluster sees it as {peer}");
-        return Err((why, "let the machines reach each other without a translation of addresses".to_owned()));
     }
     Ok(())
 }
@@ -268,9 +273,10 @@ fn welcome(
     grant: Grant,
 ) -> Result<Welcome> {
     let incarnation = if request.knows_incarnations { cluster.incarnation } else { 0 };
-    let node = Subject { incarnation, ..Subject::of_node(&request.node, request.address) };
+    let overlay_address = if let Grant::Worker(address) = grant { address } else { None };
+    let node = Subject { incarnation, ..Subject::of_node(&request.node, overlay_address.unwrap_or(request.address)) };
     let (subject, server, witness) = match grant {
-        Grant::Worker => (node, None, None),
+        Grant::Worker(_) => (node, None, None),
         Grant::Server(server) => (node, Some(server), None),
         Grant::Witness(admission, witness) => {
             (Subject::of_witness(&admission, request.address, incarnation), None, Some(witness))
@@ -291,6 +297,7 @@ fn welcome(
         cluster_domain: cluster.cluster_domain.clone(),
         ranges: cluster.ranges,
         networking: cluster.networking.clone(),
+        overlay_address,
         server,
         witness,
     })
@@ -324,20 +331,11 @@ mod tests {
     }
 
     #[test]
-    fn a_machine_gets_no_name_or_address_of_others() {
-        let [own, others] = [1, 2].map(|last| IpAddr::from([192, 0, 2, last]));
+    fn a_machine_gets_no_name_of_others() {
         let api = ["kubernetes.default.svc".to_owned()];
-        assert_eq!(may_be_called("blue.example", own, own, &api), Ok(()));
-        for (node, address) in [
-            ("kubernetes.default.svc", own),
-            ("ca", own),
-            ("member-1", own),
-            ("Blue", own),
-            ("a\nb", own),
-            ("", own),
-            ("blue", others),
-        ] {
-            assert!(may_be_called(node, address, own, &api).is_err(), "{node} {address}");
+        assert_eq!(may_be_called("blue.example", &api), Ok(()));
+        for node in ["kubernetes.default.svc", "ca", "member-1", "Blue", "a\nb", ""] {
+            assert!(may_be_called(node, &api).is_err(), "{node}");
         }
     }
 }

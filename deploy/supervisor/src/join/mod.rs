@@ -6,6 +6,7 @@
 
 pub mod line;
 pub mod listener;
+mod nat;
 pub mod pinned;
 pub mod protocol;
 pub mod reach;

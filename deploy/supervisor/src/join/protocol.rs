@@ -20,6 +20,9 @@ pub const STATED_VERSION: &str = "0.1.0";
 const MAX_MESSAGE_BYTES: u64 = 64 << 10;
 pub const TIMEOUT: Duration = Duration::from_secs(20);
 
+/// Why a machine is sent away, and what its administrator can do.
+pub(super) type Rejection = (String, String);
+
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Reply {
@@ -48,6 +51,9 @@ pub struct Welcome {
     pub ranges: Ranges,
     #[serde(default)]
     pub networking: Networking,
+    /// A worker behind NAT has this address in the cluster.
+    #[serde(default)]
+    pub overlay_address: Option<std::net::IpAddr>,
     /// The one that sends this comes first.
     #[serde(default)]
     pub servers: Vec<Server>,

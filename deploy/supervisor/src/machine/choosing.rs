@@ -25,7 +25,7 @@ pub struct Addresses {
 
     /// IP address at which nodes and pods reach this server's API [default: the node's address]
     #[arg(long, value_name = "ADDRESS", value_parser = single)]
-    advertise_address: Option<IpAddr>,
+    pub advertise_address: Option<IpAddr>,
 
     /// One IP address for the API of all servers, free and in their subnet, or `none`. Servers that join take it over
     #[arg(long, value_name = "ADDRESS", value_parser = virtual_ip)]
@@ -114,6 +114,11 @@ impl Addresses {
             return Err(Error::new("nodes in namespaces have addresses of their own")
                 .hint("leave --node-ip and --advertise-address out"));
         }
+        if cluster.is_behind_nat() {
+            cluster.second_address = choose_second_address(cluster);
+            cluster.advertise_address = self.advertise_address.or(cluster.advertise_address);
+            return Ok(());
+        }
         let primary = cluster.ranges.primary();
         // The flag replaces both addresses.
         cluster.second_address_is_given &= self.node_ip.is_none();
@@ -162,6 +167,7 @@ impl Addresses {
 /// Loopback for a machine that is on no network. Blocks for seconds if the machine has lost its address and its servers.
 pub fn choose_address(layout: &Layout, cluster: &Cluster) -> Result<IpAddr> {
     match cluster.address {
+        Some(address) if cluster.is_behind_nat() => return Ok(address),
         Some(address) if is_here(address) && (cluster.address_is_given || !address.is_loopback()) => {
             return Ok(address);
         }
@@ -186,6 +192,9 @@ pub fn choose_address(layout: &Layout, cluster: &Cluster) -> Result<IpAddr> {
 /// With dual stack: the one that the machine was told or had before, one beside its first address, or that of the default route.
 pub fn choose_second_address(cluster: &Cluster) -> Option<IpAddr> {
     let family = cluster.ranges.pods.second.filter(|_| cluster.network == Network::Host)?.family();
+    if cluster.is_behind_nat() {
+        return Some(keelson_mesh::overlay_address(&cluster.machine_name(), family == Family::V6));
+    }
     let is_offered = |address: &IpAddr| candidates().iter().any(|(_, candidate)| candidate == address);
     let kept = cluster.second_address.filter(|address| cluster.second_address_is_given || is_offered(address));
     kept.or_else(|| beside(cluster.address?, family)).or_else(|| Some(of_this_machine(family)).filter(is_offered))

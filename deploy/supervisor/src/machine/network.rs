@@ -19,9 +19,6 @@ use super::{firewall, forwarding, routes};
 use crate::cluster::{Cluster, NAMESPACES, Network, Part, PerFamily, namespace_file};
 use crate::files;
 
-/// The way of a node that is the machine itself to nodes behind routers.
-const TUNNEL: &str = "keelson-vxlan";
-
 /// Makes what is missing.
 pub async fn ensure(cluster: &Cluster) -> Result<()> {
     if cluster.is_witness {
@@ -42,6 +39,7 @@ pub async fn ensure(cluster: &Cluster) -> Result<()> {
         if let Some(bridge) = left_over {
             remove_link(&connect()?, bridge).await?;
         }
+        ensure_overlay_addresses(cluster).await?;
         return firewall::ensure(cluster);
     }
     let links = connect()?;
@@ -58,6 +56,19 @@ pub async fn ensure(cluster: &Cluster) -> Result<()> {
         }
     }
     firewall::ensure(cluster)
+}
+
+fn overlay_addresses(cluster: &Cluster) -> impl Iterator<Item = IpAddr> {
+    cluster.address.into_iter().chain(cluster.second_address).filter(|_| cluster.is_behind_nat())
+}
+
+/// Gives a machine behind NAT its addresses in the cluster. They are on the loopback interface, which is there before any process.
+pub async fn ensure_overlay_addresses(cluster: &Cluster) -> Result<()> {
+    for address in overlay_addresses(cluster) {
+        let links = connect()?;
+        ensure_address(&links, link(&links, "lo").await?.unwrap_or(1), address.into()).await?;
+    }
+    Ok(())
 }
 
 /// Removes every link, route, namespace and table of the cluster's.
@@ -78,10 +89,13 @@ pub async fn remove(cluster: &Cluster) -> Result<()> {
     names.push(cluster.bridge());
     if cluster.network == Network::Host {
         // No namespace takes the bridge of the pods along, nor the address at which they asked for names.
-        names.extend([cluster.pod_bridge(), TUNNEL].map(str::to_owned));
+        names.extend([cluster.pod_bridge(), keelson_mesh::VXLAN_DEVICE].map(str::to_owned));
         remove_address(&links, "lo", cluster.dns_address()).await?;
         remove_gateway_address(cluster).await?;
-        routes::remove_those_of_agents(&links).await?;
+        for address in overlay_addresses(cluster) {
+            remove_address(&links, "lo", address).await?;
+        }
+        routes::remove(&links, routes::OF_AGENTS).await?;
     }
     for name in names {
         remove_link(&links, &name).await?;
@@ -89,7 +103,7 @@ pub async fn remove(cluster: &Cluster) -> Result<()> {
     firewall::remove(cluster)
 }
 
-async fn remove_link(links: &Handle, name: &str) -> Result<()> {
+pub(super) async fn remove_link(links: &Handle, name: &str) -> Result<()> {
     let Some(index) = link(links, name).await? else { return Ok(()) };
     match links.link().del(index).execute().await {
         Err(rtnetlink::Error::NetlinkError(gone)) if gone.raw_code() == -nix::libc::ENODEV => Ok(()),
@@ -118,7 +132,7 @@ pub(super) fn remove_namespace(file: &Path) -> Result<()> {
     })
 }
 
-fn connect() -> Result<Handle> {
+pub(super) fn connect() -> Result<Handle> {
     let (connection, handle, _) =
         rtnetlink::new_connection().map_err(|error| Error::tried("open a netlink socket", error))?;
     tokio::spawn(connection);
@@ -284,7 +298,7 @@ fn is_namespace(file: &Path) -> bool {
 }
 
 /// Runs a future on a thread of its own inside a namespace.
-async fn within<Work, Made>(namespace: &str, work: Made) -> Result<()>
+pub(super) async fn within<Work, Made>(namespace: &str, work: Made) -> Result<()>
 where
     Made: FnOnce() -> Work + Send + 'static,
     Work: Future<Output = Result<()>>,

@@ -11,7 +11,8 @@ use rtnetlink::{Handle, RouteMessageBuilder};
 use crate::cluster::Route;
 
 /// Of the routes that node agents make to other nodes' pods.
-const OF_AGENTS: RouteProtocol = RouteProtocol::Other(75);
+pub(super) const OF_AGENTS: RouteProtocol = RouteProtocol::Other(75);
+pub(super) const OF_WIREGUARD: RouteProtocol = RouteProtocol::Other(keelson_mesh::ROUTING_ID);
 
 /// From all routing tables: VPNs have their own, and the table `local` has every address of the machine.
 pub fn routes() -> Result<Vec<Route>> {
@@ -37,9 +38,9 @@ async fn list(handle: &Handle) -> Result<Vec<RouteMessage>, rtnetlink::Error> {
 }
 
 /// Those to nodes on the same link go by the machine's own interface, so no link that is removed takes them along.
-pub(super) async fn remove_those_of_agents(handle: &Handle) -> Result<()> {
+pub(super) async fn remove(handle: &Handle, protocol: RouteProtocol) -> Result<()> {
     let failed = |error| Error::tried("remove the routes to the pods of other nodes", error);
-    for mut route in list(handle).await.map_err(failed)?.into_iter().filter(|it| it.header.protocol == OF_AGENTS) {
+    for mut route in list(handle).await.map_err(failed)?.into_iter().filter(|it| it.header.protocol == protocol) {
         // The kernel reports flags, such as that of a link without carrier, which it does not take back.
         route.header.flags = RouteFlags::empty();
         route.attributes.retain(|it| matches!(it, RouteAttribute::Destination(_) | RouteAttribute::Table(_)));
@@ -65,8 +66,10 @@ fn foreign(message: &RouteMessage) -> Option<Route> {
     }
     let network = IpNet::new(destination?, message.header.destination_prefix_length).ok()?;
     // Wider ones are default routes in parts, as VPNs make them. The cluster DNS has its address on loopback.
-    let is_ours =
-        message.header.protocol == OF_AGENTS || link == "lo" || link == "cnio0" || link.starts_with("keelson");
+    let is_ours = [OF_AGENTS, OF_WIREGUARD].contains(&message.header.protocol)
+        || link == "lo"
+        || link == "cnio0"
+        || link.starts_with("keelson");
     let widest = if network.addr().is_ipv4() { 8 } else { 16 };
     (network.prefix_len() >= widest && !is_ours).then_some(Route { network, link })
 }
@@ -94,7 +97,7 @@ mod tests {
         );
         let (connection, handle, _) = rtnetlink::new_connection().expect("a socket");
         tokio::spawn(connection);
-        remove_those_of_agents(&handle).await?;
+        remove(&handle, OF_AGENTS).await?;
         let left = shell("ip route; ip -6 route");
         assert!(left.contains("10.244.8.0/24") && !left.contains("proto 75"), "{left}");
         Ok(())

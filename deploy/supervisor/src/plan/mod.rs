@@ -18,10 +18,11 @@ pub use process::{Facts, ProcessSpec, Stage, agent_process, api_address, host_ad
 pub fn processes(cluster: &Cluster, layout: &Layout, facts: &Facts) -> Vec<ProcessSpec> {
     let mut all = possible_processes(cluster, layout, facts);
     all.retain(|process| !process.is("gateway") || gateway::runs_on(cluster, process.owner()));
+    all.retain(|process| !process.is(keelson_mesh::PROCESS) || cluster.networking.is_encrypted());
     all
 }
 
-/// Also the gateways that are switched off or not installed.
+/// Also the gateways and tunnels that are switched off or not installed.
 pub fn possible_processes(cluster: &Cluster, layout: &Layout, facts: &Facts) -> Vec<ProcessSpec> {
     let mut all: Vec<ProcessSpec> =
         (0..cluster.members).map(|index| control_plane::store(cluster, layout, index)).collect();
@@ -39,6 +40,7 @@ pub fn possible_processes(cluster: &Cluster, layout: &Layout, facts: &Facts) -> 
     }
     for index in 0..usize::from(cluster.nodes) {
         all.push(node::containerd(cluster, layout, facts, index));
+        all.extend(cluster.networking.encryption.map(|_| node::tunnel(cluster, layout, facts, index)));
         all.push(node::nodeproxy(cluster, layout, facts, index));
         all.push(node::nodeagent(cluster, layout, facts, index));
         all.push(node::gateway(cluster, layout, facts, index));

@@ -6,7 +6,7 @@ use super::flags::Flags;
 use super::process::{agent_process, host_address};
 use super::{Facts, ProcessSpec, Stage, containerd, metrics_ports};
 use crate::cluster::networking::{CNI_BINARIES, CNI_CONFIGURATIONS};
-use crate::cluster::{Cluster, DOMAIN, Layout, Network, Part, PerFamily};
+use crate::cluster::{Cluster, DOMAIN, Layout, Network, Part, PerFamily, binary};
 
 /// For Keelson's processes, containerd and its shims under load. Idle, they take less than half of it.
 const RESERVED_ON_SERVER: &str = "512Mi";
@@ -68,6 +68,22 @@ pub fn gateway(cluster: &Cluster, layout: &Layout, facts: &Facts, index: usize) 
     of_node(cluster, flags, &format!("gateway-{node}"))
 }
 
+/// It runs from the agent's binary, with the node's identity.
+pub fn tunnel(cluster: &Cluster, layout: &Layout, facts: &Facts, index: usize) -> ProcessSpec {
+    let node = &cluster.node_names()[index];
+    let flags = node_flags(cluster, layout, facts, index)
+        .optional("advertise-address", cluster.advertise_address)
+        .set("cluster-cidr", cluster.ranges.pods)
+        .set("cni-bridge", cluster.pod_bridge())
+        .path("runtime-dir", layout.node_runtime(node))
+        .certificate("tls-cert-file", "tls-private-key-file", node)
+        .ca("client-ca-file")
+        .set("healthz-port", cluster.ports().tunnel_health);
+    let mut process = of_node(cluster, flags, &format!("{}-{node}", keelson_mesh::PROCESS));
+    process.arguments.insert(0, keelson_mesh::PROCESS.to_owned());
+    ProcessSpec { binary: binary(&cluster.binaries, "nodeagent"), ..process }
+}
+
 pub fn nodeagent(cluster: &Cluster, layout: &Layout, facts: &Facts, index: usize) -> ProcessSpec {
     let ports = cluster.ports();
     let node = &cluster.node_names()[index];
@@ -99,6 +115,7 @@ pub fn nodeagent(cluster: &Cluster, layout: &Layout, facts: &Facts, index: usize
         .set("cni-bin-dir", cni_binaries)
         .path("cni-state-dir", state.join("cni/state"))
         .set("cni-bridge", bridge)
+        .optional("wireguard", cluster.networking.is_encrypted().then_some(true))
         .set("non-masquerade-cidr", cluster.ranges.pods)
         .traces(&agent_process(node));
     of_node(cluster, flags, &agent_process(node))

@@ -49,10 +49,16 @@ pub async fn kill_process(layout: &Layout, process: &ProcessSpec) {
     }
 }
 
-/// Ends the gateways that are not `kept`, and removes their records.
-pub async fn end_gateways(layout: &Layout, cluster: &Cluster, facts: &plan::Facts, kept: impl Fn(&str) -> bool) {
+/// Ends the processes of a kind whose nodes are not `kept`, and removes their records.
+pub async fn end_of_kind(
+    layout: &Layout,
+    cluster: &Cluster,
+    facts: &plan::Facts,
+    kind: &str,
+    kept: impl Fn(&str) -> bool,
+) {
     for process in plan::possible_processes(cluster, layout, facts) {
-        if process.is("gateway") && !kept(process.owner()) {
+        if process.is(kind) && !kept(process.owner()) {
             end_process(layout, &process).await;
             let _ = files::remove(&layout.process_record(&process.name));
         }

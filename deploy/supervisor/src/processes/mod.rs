@@ -11,5 +11,5 @@ pub mod supervisor;
 pub mod unit;
 
 pub use child::Child;
-pub use ending::{GRACE, end_gateways, end_if_outdated, end_process, kill_process};
+pub use ending::{GRACE, end_if_outdated, end_of_kind, end_process, kill_process};
 pub use record::{Presence, Record, start_time};

@@ -11,7 +11,7 @@ use rtnetlink::{Handle, LinkUnspec, LinkVxlan};
 use super::Uplink;
 use super::error::{Error, failed, is_missing};
 
-pub const NAME: &str = "keelson-vxlan";
+pub const NAME: &str = keelson_mesh::VXLAN_DEVICE;
 /// Of VXLAN-GPE by IANA; other network plugins use other forms, on other ports.
 const PORT: u16 = 4790;
 /// Both ends have to say the same.
@@ -60,13 +60,8 @@ async fn find(links: &Handle) -> Result<Option<LinkMessage>, Error> {
     }
 }
 
-/// One that no pod gets. The first of an IPv6 subnet is the anycast address of its routers.
-fn own_address(subnet: &IpNet) -> IpAddr {
-    if subnet.addr().is_ipv4() { subnet.network() } else { subnet.broadcast() }
-}
-
 async fn set_addresses(links: &Handle, index: u32, subnets: &[IpNet]) -> Result<(), Error> {
-    let mut missing: Vec<IpAddr> = subnets.iter().map(own_address).collect();
+    let mut missing: Vec<IpAddr> = subnets.iter().map(keelson_mesh::device_address).collect();
     let mut addresses = Box::pin(links.address().get().set_link_index_filter(index).execute());
     while let Some(message) = addresses.try_next().await.map_err(failed(format!("read the addresses of {NAME}")))? {
         let ip = message.attributes.iter().find_map(|attribute| match attribute {

@@ -40,6 +40,12 @@ impl Job {
         let handler = self.runtime_handler().await.map_err(|error| self.report_sandbox_failure(error))?;
         let spec = SandboxSpec { handler, ..self.sandbox_spec(attempt) };
         self.check_host_ports(&spec).await.map_err(|error| self.report_sandbox_failure(error))?;
+        // The tunnel needs the API server, which a static pod on the host's network may provide the way to.
+        if let Some(wireguard) =
+            self.context.wireguard.as_ref().filter(|_| !(spec.host_network && spec::is_static(&self.pod)))
+        {
+            wireguard.wait_until_in_force().await.map_err(|error| self.report_sandbox_failure(error))?;
+        }
         let annotations = self.pod.metadata.annotations.clone().unwrap_or_default();
         let details = PodDetails {
             may_omit_pause: !self.context.pause_containers,

@@ -46,7 +46,13 @@ impl NodePaths for NodeService {
         let ProbeRequest { own, peers } = request.into_inner();
         let own = own.unwrap_or_default().targets;
         let (mut connections, mut echoes) = (Vec::new(), HashMap::<IpAddr, Vec<_>>::new());
-        for (ip, path) in self.allowed_paths(peers) {
+        let report = self.context.wireguard.as_ref().and_then(|wireguard| wireguard.report()).unwrap_or_default();
+        for (ip, mut path) in self.allowed_paths(peers) {
+            if let Some(peer) = report.peers.get(&path.to).filter(|_| matches!(path.layer(), Layer::Route | Layer::Pod))
+            {
+                // Pods learn a path's smaller MTU from their own node, so it is no fault.
+                (path.wireguard, path.mtu) = (peer.describe(&path.to).to_string(), path.mtu.min(peer.mtu));
+            }
             if path.layer() == Layer::Port {
                 connections.push(connect(ip, path));
             } else if let Some((source, own_mtu)) = source_for(&own, path.layer(), ip) {

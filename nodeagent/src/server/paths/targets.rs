@@ -1,15 +1,13 @@
 //! Finds the addresses at which other nodes can probe this one.
 
-use std::fs::File;
 use std::net::{IpAddr, UdpSocket};
-use std::os::fd::AsRawFd as _;
 use std::sync::atomic::Ordering;
 
 use keelson_wire::paths::{Layer, Target};
-use nix::sched::{CloneFlags, setns};
 
 use super::echo;
 use crate::context::Context;
+use crate::mtu;
 use crate::runtime::Sandbox;
 
 const MAX_CANDIDATES: usize = 6;
@@ -20,7 +18,9 @@ const MAX_PODS: usize = 2;
 pub fn find(context: &Context, sandboxes: &[Sandbox]) -> Vec<Target> {
     let target = |layer: Layer, ip: IpAddr, mtu| Target { layer: layer.into(), address: ip.to_string(), port: 0, mtu };
     let own = interfaces();
-    let node = context.node.ips.first().and_then(|ip| Some(target(Layer::Node, *ip, mtu_at(&own, *ip)?)));
+    // The address of a node behind NAT exists only inside the tunnel.
+    let address = context.node.ips.first().filter(|ip| !keelson_mesh::is_overlay_address(&context.node.name, **ip));
+    let node = address.and_then(|ip| Some(target(Layer::Node, *ip, mtu_at(&own, *ip)?)));
     let (mut targets, pod_mtu) = (Vec::from_iter(node), context.pod_mtu.load(Ordering::Relaxed));
     for subnet in context.runtime.pod_cidrs().into_iter().filter(|_| pod_mtu > 0) {
         // The bridge comes with the first pod. Until then there may be the tunnel, whose address is at an end of the subnet.
@@ -55,24 +55,10 @@ fn interfaces() -> Vec<(IpAddr, String)> {
 
 /// A pod keeps the MTU with which it was created.
 fn mtu_in(sandbox: &Sandbox, ip: IpAddr) -> Option<u32> {
-    let netns = File::open(sandbox.netns.as_ref()?).ok()?;
-    // The thread changes its network namespace, so it must never be given other work.
-    let read = move || setns(netns, CloneFlags::CLONE_NEWNET).ok().and_then(|()| mtu_at(&interfaces(), ip));
-    std::thread::Builder::new().name("pod-mtu".to_owned()).spawn(read).ok()?.join().ok()?
+    mtu::in_namespace(sandbox.netns.as_ref()?, || mtu_at(&interfaces(), ip)).ok()?
 }
 
-/// This takes an ioctl, because /sys shows the interfaces of the network namespace in which it was mounted.
 fn mtu_at(interfaces: &[(IpAddr, String)], ip: IpAddr) -> Option<u32> {
     let (_, name) = interfaces.iter().find(|(own, _)| *own == ip)?;
-    let socket = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::DGRAM, None).ok()?;
-    // SAFETY: an ifreq is plain data, for which all zeroes is a valid value.
-    let mut request: libc::ifreq = unsafe { std::mem::zeroed() };
-    for (slot, letter) in request.ifr_name.iter_mut().zip(name.bytes()) {
-        *slot = letter as libc::c_char;
-    }
-    // SAFETY: the descriptor is open, the ifreq outlives the call, and on success the kernel has written the MTU into it.
-    unsafe {
-        let outcome = libc::ioctl(socket.as_raw_fd(), libc::SIOCGIFMTU as _, &mut request);
-        (outcome == 0).then_some(request.ifr_ifru.ifru_mtu as u32)
-    }
+    mtu::read(name).ok()
 }

@@ -19,6 +19,9 @@ causes! {
             open(this, &Vec::from_iter(ports.iter().map(u32::to_string)).join(","), "tcp"));
     PathTunnelBlocked(ends: Fault): "the pod network's tunnel (VXLAN, UDP port 4790) is blocked {ends}",
         ("{}; {CHECK_ROUTES}", open(this, "4790", "udp"));
+    WireGuardBlocked(ends: Fault) as PathTunnelBlocked: "the encrypted network (WireGuard, UDP port 4790) carries nothing {ends}",
+        ("see `sudo keelson status` and `sudo keelson logs tunnel` at both ends; relays need TCP port 6447 of the servers; {}",
+            open(this, "4790", "udp"));
     PathRouteBlocked(ends: Fault): "packets with pod addresses are dropped on the direct route {ends}",
         "at both ends, {CHECK_ROUTES}, and `sudo nft list ruleset` shows the firewall; if the network drops them, as clouds do, \
          open UDP port 4790 and run `kubectl label nodes --all keelson.dev/tunnel=always`";
@@ -44,6 +47,9 @@ impl From<Fault> for PathCause {
         let milliseconds = fault.paths.iter().map(|path| path.milliseconds).max().unwrap_or_default();
         match fault.symptom.clone() {
             Symptom::Closed(ports) => Self::PathPortClosed(fault, ports),
+            Symptom::TunnelBlocked if fault.paths.iter().any(|path| !path.wireguard.is_empty()) => {
+                Self::WireGuardBlocked(fault)
+            }
             Symptom::TunnelBlocked => Self::PathTunnelBlocked(fault),
             Symptom::RouteBlocked => Self::PathRouteBlocked(fault),
             Symptom::NotForwarded => Self::PathNotForwarded(fault),

@@ -1,0 +1,140 @@
+//! What `up`, `status` and `certs revoke` do about the encrypted network.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::Node;
+use keelson_cli::{Error, Result, in_time, retry, say};
+use keelson_client::{Client, Patch};
+use keelson_mesh::{ANNOTATION, PORT, RELAY_PORT, Report, is_overlay_address};
+use keelson_supervisor::api;
+use keelson_supervisor::cluster::{Cluster, Layout};
+use keelson_supervisor::daemon::encryption;
+use keelson_supervisor::processes::supervisor;
+use serde_json::json;
+
+const TIMEOUT: Duration = Duration::from_secs(10);
+const SWITCH_TIMEOUT: Duration = Duration::from_secs(90);
+const POLL: Duration = Duration::from_millis(250);
+/// Within this time a revocation has reached all API servers, and a node that still could has published a new key.
+const REVOCATION_DELAY: Duration = Duration::from_secs(3);
+
+/// The tunnels of this machine, by their nodes.
+pub type Reports = BTreeMap<String, Report>;
+
+fn name(node: &Node) -> String {
+    node.metadata.name.clone().unwrap_or_default()
+}
+
+fn has_key(node: &Node) -> bool {
+    node.metadata.annotations.as_ref().is_some_and(|annotations| annotations.contains_key(ANNOTATION))
+}
+
+/// Fails if switching the encryption would cut nodes off for good. Nothing has been changed yet.
+pub async fn check_switch(layout: &Layout, enable: bool) -> Result<()> {
+    let Some(cluster) = Cluster::load(layout)?.filter(|cluster| cluster.networking.is_encrypted() != enable) else {
+        return Ok(());
+    };
+    if !cluster.is_server() || enable && !supervisor::is_running(layout) {
+        return Ok(());
+    }
+    let nodes =
+        api::nodes(&api::client(layout)?).await.map_err(|error| error.hint("start the cluster first: keelson up"))?;
+    let is_behind_nat =
+        |node: &Node| api::address(node).is_some_and(|address| is_overlay_address(&name(node), address));
+    let has_other_version = |node: &Node| {
+        let info = node.status.as_ref().and_then(|status| status.node_info.as_ref());
+        info.is_some_and(|info| !info.kubelet_version.starts_with(keelson_process::version::KUBERNETES))
+    };
+    let obstacles = nodes.iter().filter(|node| if enable { has_other_version(node) } else { is_behind_nat(node) });
+    let obstacles = Vec::from_iter(obstacles.map(name).filter(|node| !cluster.node_names().contains(node)));
+    let (why, hint) = match enable {
+        true => ("these nodes run another version, and may not be able to encrypt", "upgrade or remove them first"),
+        false => (
+            "these nodes are behind NAT, and need the encrypted network",
+            "remove them first: keelson node remove NAME",
+        ),
+    };
+    if obstacles.is_empty() { Ok(()) } else { Err(Error::new(why).listing(obstacles).hint(hint)) }
+}
+
+/// After a start: tells the cluster of this machine's setting, and if that is new, waits until the other machines have followed.
+pub async fn share_setting(layout: &Layout, cluster: &Cluster) -> Result<()> {
+    let Some(setting) = cluster.networking.encryption else { return Ok(()) };
+    let client = api::client(layout)?;
+    for node in cluster.node_names().iter().filter(|_| !setting.enabled) {
+        remove_key(&client, node).await?;
+    }
+    if !cluster.is_server() || !encryption::publish(&client, setting).await? {
+        return Ok(());
+    }
+    say!("\nSwitching the encryption of the network {} on all nodes.", if setting.enabled { "on" } else { "off" });
+    if !setting.enabled {
+        say!("Warning: whoever reaches UDP port {PORT} of a node may now reach its pods. Close it to strangers.");
+    }
+    let followed = async || {
+        let mut left = api::nodes(&client).await?;
+        left.retain(|node| has_key(node) != setting.enabled);
+        let error = Error::new("these nodes have not switched yet, and their pods reach no other node")
+            .listing(left.iter().map(name).collect());
+        if left.iter().any(api::is_ready) { Err(error.hint("see `keelson logs supervisor` there")) } else { Ok(left) }
+    };
+    for node in retry(SWITCH_TIMEOUT, POLL, followed).await? {
+        say!("The node {} is not Ready. It will switch when it is back.", name(&node));
+    }
+    Ok(())
+}
+
+/// Returns true if the Node had a key.
+async fn remove_key(client: &Client, node: &str) -> Result<bool> {
+    let nodes = client.all::<Node>();
+    if !in_time("read the node", TIMEOUT, nodes.find(node)).await?.is_some_and(|node| has_key(&node)) {
+        return Ok(false);
+    }
+    let patch = Patch::Merge(json!({ "metadata": { "annotations": { ANNOTATION: null } } }));
+    in_time("remove the node's WireGuard key", TIMEOUT, nodes.patch(node, &patch)).await.map(|_| true)
+}
+
+/// Call it after certificates of the node were revoked. If the node has a valid one left, it publishes a new key.
+pub async fn revoke_key(layout: &Layout, node: &str) -> Result<()> {
+    let client = api::client(layout)?;
+    remove_key(&client, node).await?;
+    tokio::time::sleep(REVOCATION_DELAY).await;
+    remove_key(&client, node).await.map(drop)
+}
+
+pub fn reports(layout: &Layout, cluster: &Cluster) -> Reports {
+    cluster
+        .node_names()
+        .into_iter()
+        .filter_map(|node| Some((node.clone(), Report::read(&layout.node_runtime(&node))?)))
+        .collect()
+}
+
+pub fn problems(cluster: &Cluster, reports: &Reports, node: &Node) -> Vec<String> {
+    let peer = name(node);
+    match (cluster.networking.is_encrypted(), has_key(node)) {
+        _ if cluster.is_trial || !api::is_ready(node) => Vec::new(),
+        (true, false) => vec![format!(
+            "node {peer} has no WireGuard key, so its pods reach no other node; see `keelson status` there"
+        )],
+        (false, true) => {
+            vec![format!("node {peer} encrypts and this machine does not; on a server: keelson up --encrypt-network")]
+        }
+        _ => {
+            let broken = reports.iter().filter(|(_, report)| report.peers.get(&peer).is_some_and(|path| !path.works()));
+            let remedy = format!("open UDP port {PORT} of either, or TCP port {RELAY_PORT} of the servers");
+            broken.map(|(own, _)| format!("WireGuard does not get from {own} to {peer}; {remedy}")).collect()
+        }
+    }
+}
+
+pub fn lines(reports: &Reports) -> Vec<String> {
+    let mut lines = Vec::new();
+    for (node, report) in reports {
+        let implementation = if report.in_kernel { "kernel" } else { "userspace" };
+        lines.extend([String::new(), format!("{:<24} PATH FROM {node} ({implementation})", "WIREGUARD PEER")]);
+        lines.extend(report.peers.iter().map(|(peer, path)| format!("{peer:<24} {}", path.describe(peer))));
+    }
+    lines
+}

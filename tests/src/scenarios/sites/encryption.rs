@@ -1,0 +1,96 @@
+//! Encryption is switched on under running pods, holds through faults, and is switched off again.
+
+use nix::sys::signal::Signal;
+
+use super::super::machines::{on_the_wire, until};
+use super::{
+    Capture, DUAL_STACK, WORD, datagram, download, field, in_pod, node_port, push_image, reaches, shows_path, start,
+    targets, web_server,
+};
+use crate::harness::{Fleet, Machine, Result, eventually};
+
+pub fn story(fleet: &Fleet, [server, worker]: &mut [Machine; 2]) -> Result<()> {
+    server.start(&format!("up {DUAL_STACK}"))?;
+    worker.join(server, "worker")?;
+    push_image(server)?;
+    let mut on_host = web_server("on-host", "worker");
+    on_host["spec"]["hostNetwork"] = true.into();
+    start(server, &[web_server("near", "node-1"), web_server("far", "worker"), on_host])?;
+    let mut all = targets(server, "far")?.to_vec();
+    all.extend(["on-host:8080".to_owned(), node_port(server, "worker", "far")?, node_port(server, "worker", "near")?]);
+    let capture = Capture::start(fleet, server)?;
+    reaches(server, "near", &all)?;
+    assert!(capture.has_the_word(fleet, server)?, "the capture shows nothing");
+
+    server.start("up --encrypt-network")?;
+    shows_path(worker, "node-1", "direct")?;
+    let capture = Capture::start(fleet, server)?;
+    reaches(server, "near", &all)?;
+    let on_host = field(server, "service on-host", "/spec/clusterIP")?;
+    eventually("the node reaches a Service", || server.shell(&download(&format!("{on_host}:8080"))))?;
+    until(1, "1420", || in_pod(server, "far", "cat /sys/class/net/eth0/mtu"))?;
+    nothing_leaks_without_the_tunnel(server, worker)?;
+    reaches(server, "near", &all)?;
+    the_key_is_replaced(server)?;
+    reaches(server, "near", &all)?;
+    nobody_sends_from_foreign_addresses(fleet, server, worker)?;
+    assert!(!capture.has_the_word(fleet, server)?, "the wire has carried plain text");
+
+    server.start("up --no-encrypt-network")?;
+    reaches(server, "near", &all)?;
+    let state = worker.shell("ip link; ip rule; ip -6 rule; ip route show table all; nft list tables")?;
+    assert!(!["keelson-wg", "proto 76", "lookup 76"].iter().any(|left| state.contains(left)), "{state}");
+    Ok(())
+}
+
+/// The process dies, the device goes, and a VPN takes the routes. Then the next process has to do without the API server.
+fn nothing_leaks_without_the_tunnel(server: &Machine, worker: &Machine) -> Result<()> {
+    let far = field(server, "pod far", "/status/podIP")?;
+    let queries = format!("for to in {far} {}; do timeout 1 nslookup {WORD} $to & done; wait", worker.address);
+    let foreign_route = format!("{far} via {}", worker.address);
+    server.signal("supervisor", Signal::SIGSTOP)?;
+    server.signal("tunnel", Signal::SIGKILL)?;
+    for fault in ["true", "ip link delete keelson-wg", &format!("ip route add {foreign_route}")] {
+        server.shell(fault)?;
+        in_pod(server, "near", &queries)?;
+    }
+    server.shell(&format!("ip route delete {foreign_route}"))?;
+    server.shell("nft 'add table inet cut { chain in { type filter hook input priority 0; tcp dport 6444 tcp flags syn drop; }; }'")?;
+    server.resume()?;
+    eventually("the tunnel is back", || server.shell(&download(&format!("{far}:8080"))))?;
+    server.shell("nft delete table inet cut; nft list table ip keelson-wg | nft --check --file -; nft delete table ip keelson-wg")?;
+    eventually("the filter is back", || server.shell("nft list table ip keelson-wg")).map(drop)
+}
+
+fn the_key_is_replaced(server: &Machine) -> Result<()> {
+    let key = || field(server, "node worker", "/metadata/annotations/keelson.dev~1wireguard");
+    let before = key()?;
+    server.kubectl("annotate node worker keelson.dev/wireguard-")?;
+    assert_ne!(eventually("the worker has a key", key)?, before);
+    Ok(())
+}
+
+/// The worker's root gets past its own rules, which would correct the source. The server records the sources that get past its own.
+fn nobody_sends_from_foreign_addresses(fleet: &Fleet, server: &Machine, worker: &Machine) -> Result<()> {
+    let (near, far) = (field(server, "pod near", "/status/podIP")?, field(server, "pod far", "/status/podIP")?);
+    server.shell(
+        "nft 'add table ip seen { set sources { type ipv4_addr; flags dynamic; }; \
+         chain in { type filter hook prerouting priority 0; udp dport 9 add @sources { ip saddr }; }; }'",
+    )?;
+    worker.shell(
+        "nft 'add table ip raw { chain out { type filter hook output priority raw; udp dport 9 notrack; }; }'",
+    )?;
+    let forged = ["10.244.200.1", "10.244.201.1", &worker.address];
+    on_the_wire(fleet, &datagram("forged", &server.address, forged[0]))?;
+    let seen = eventually("the worker's own source arrives", || {
+        [forged[1], forged[2], &far]
+            .iter()
+            .try_for_each(|source| worker.shell(&datagram(WORD, &near, source)).map(drop))?;
+        server.shell(&format!("nft get element ip seen sources '{{ {far} }}'; nft list set ip seen sources"))
+    })?;
+    let through_the_server =
+        format!("ip route add {far} via {}; ! timeout 1 busybox nc {far} 8080 </dev/null", server.address);
+    on_the_wire(fleet, &through_the_server).map_err(|error| format!("a neighbor routes into the tunnel: {error}"))?;
+    assert!(!forged.iter().any(|source| seen.contains(source)), "{seen}");
+    Ok(())
+}
