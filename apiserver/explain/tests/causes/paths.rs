@@ -42,7 +42,7 @@ const HEALTHY: [&str; 0] = [];
 
 #[test]
 fn a_new_cause_gets_a_test_in_this_file() {
-    assert_eq!(PathCause::VARIANTS.len(), 8);
+    assert_eq!(PathCause::VARIANTS.len(), 9);
 }
 
 #[test]
@@ -66,6 +66,19 @@ fn a_tunnel_or_route_is_blocked_towards_the_node_that_saw_no_probe() {
         };
         assert_eq!(at_b(ECHOES, ignores_icmp), HEALTHY);
     }
+}
+
+#[test]
+fn an_encrypted_path_is_a_fault_when_it_is_silent_and_not_when_it_is_relayed() {
+    let relayed = |it: &mut Path| (it.is_tunnel, it.wireguard) = (true, "relayed by a".to_owned());
+    assert_eq!(at_b(PODS, relayed), HEALTHY);
+    let silent = |it: &mut Path| {
+        relayed(it);
+        (it.received, it.saw_no_probe) = (0, it.from == "b");
+    };
+    let expected =
+        "PathTunnelBlocked b: the encrypted network (WireGuard, UDP port 4790) carries nothing from a, c to b";
+    assert_eq!(at_b(PODS, silent), [expected]);
 }
 
 #[test]

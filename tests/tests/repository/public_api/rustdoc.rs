@@ -16,6 +16,12 @@ fn list(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
 }
 
+/// A crate that is also built for C lists that library first. A procedural macro has no rlib.
+fn library_file(artifact: &Value) -> &str {
+    let rlib = list(&artifact["filenames"]).iter().find(|file| text(file).ends_with(".rlib"));
+    text(rlib.unwrap_or(&artifact["filenames"][0]))
+}
+
 fn json_of(command: &mut Command) -> Value {
     let output = command.current_dir(top()).output().expect("the toolchain runs");
     assert!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
@@ -26,7 +32,9 @@ fn json_of(command: &mut Command) -> Value {
 pub fn of_workspace(build: &Path) -> (Vec<Value>, Vec<String>) {
     let messages = std::fs::read_to_string(build.join("artifacts.json")).expect("deploy/test has listed its build");
     let messages = Vec::from_iter(messages.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok()));
-    let is_library = |it: &&Value| ["lib", "proc-macro", "rlib"].contains(&text(&it["target"]["kind"][0]));
+    let is_library = |it: &&Value| {
+        list(&it["target"]["kind"]).iter().any(|kind| ["lib", "proc-macro", "rlib"].contains(&text(kind)))
+    };
     // The last counts. A crate is built again with its tests, and with fewer features for build scripts.
     let mut libraries = Vec::from_iter(messages.iter().filter(is_library));
     libraries.sort_by_key(|it| (it["profile"]["test"] == false, list(&it["features"]).len()));
@@ -57,7 +65,7 @@ pub fn of_workspace(build: &Path) -> (Vec<Value>, Vec<String>) {
         rustdoc.arg(text(&library["target"]["src_path"])).arg("-L").arg(build.join("deps"));
         rustdoc.args(list(&library["features"]).iter().map(|feature| format!("--cfg=feature={feature}")));
         for dependency in list(&package["deps"]) {
-            let file = libraries.get(text(&dependency["pkg"])).map(|it| text(&it["filenames"][0]));
+            let file = libraries.get(text(&dependency["pkg"])).map(|it| library_file(it));
             rustdoc.args(file.map(|file| format!("--extern={}={file}", text(&dependency["name"]))));
         }
         rustdoc.env("RUSTC_BOOTSTRAP", "1").env("CARGO_PKG_VERSION", env!("CARGO_PKG_VERSION"));
