@@ -13,6 +13,7 @@ use nodeagent_volumes::sized::Images;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
 
+use crate::autonomy::Autonomy;
 use crate::csi::Csi;
 use crate::devices::Devices;
 use crate::lease_gate::LeaseGate;
@@ -57,6 +58,8 @@ pub struct Context {
     pub(crate) pod_mtu: Arc<AtomicU32>,
     /// This is set if the network is encrypted.
     pub(crate) wireguard: Option<Arc<crate::wireguard::WireGuard>>,
+    /// This is set on an autonomous node.
+    pub(crate) autonomy: Option<Arc<Autonomy>>,
 }
 
 pub struct Parts {
@@ -103,7 +106,13 @@ impl Context {
             max_pod_mtu: None,
             pod_mtu: Arc::default(),
             wireguard: None,
+            autonomy: None,
         }
+    }
+
+    /// Returns `None` unless the node is autonomous and reaches no server.
+    pub(crate) fn offline(&self) -> Option<&Autonomy> {
+        self.autonomy.as_deref().filter(|_| self.client.is_offline())
     }
 
     pub(crate) fn directories(&self) -> Directories {

@@ -1,5 +1,6 @@
 //! The node agent: registers its node, runs the pods that are bound to it on containerd, and reports on both.
 
+mod autonomy;
 mod backups;
 mod blobs;
 mod cloud;

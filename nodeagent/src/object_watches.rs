@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 /// The watches of the whole node. Cheap to clone.
 #[derive(Clone)]
 pub struct References {
-    client: Client,
+    pub(crate) client: Client,
     shutdown: Shutdown,
     pub(crate) config_maps: Watches<ConfigMap>,
     pub(crate) secrets: Watches<Secret>,

@@ -185,6 +185,9 @@ pub struct Options {
     /// Leave the routes between nodes to the tunnel process, and start no pod before it. `keelson up --encrypt-network` sets this.
     #[arg(long, hide = true, default_value_t = false, action = clap::ArgAction::Set)]
     pub wireguard: bool,
+    /// Directory of the offline cache. `keelson up --autonomous` sets this.
+    #[arg(long, hide = true)]
+    pub offline_cache_dir: Option<PathBuf>,
     /// Traffic from pods to this range is not masqueraded. Set it to the controllers' --cluster-cidr: pods get addresses of
     /// a second family only if it has a range of that family.
     #[arg(long, default_value = "10.244.0.0/16")]

@@ -33,6 +33,17 @@ impl PolicyGate {
 
     /// Returns when the pod's rules are in force, or when that takes too long.
     pub async fn wait(&self, pod: &PodIdentity, addresses: &[IpAddr]) {
+        if !self.confirms(pod, addresses).await {
+            tracing::warn!(
+                pod = pod.name,
+                namespace = pod.namespace,
+                "the node's proxy does not say that the pod's network policies are in force; it starts without"
+            );
+        }
+    }
+
+    /// Returns true if the proxy says in time that the pod's rules are in force.
+    pub(crate) async fn confirms(&self, pod: &PodIdentity, addresses: &[IpAddr]) -> bool {
         let mut request = format!("{}/{} {}", pod.namespace, pod.name, pod.uid);
         addresses.iter().for_each(|address| request.push_str(&format!(" {address}")));
         request.push('\n');
@@ -41,13 +52,7 @@ impl PolicyGate {
                 sleep(RETRY).await;
             }
         };
-        if timeout(self.timeout, asking).await.is_err() {
-            tracing::warn!(
-                pod = pod.name,
-                namespace = pod.namespace,
-                "the node's proxy does not say that the pod's network policies are in force; it starts without"
-            );
-        }
+        timeout(self.timeout, asking).await.is_ok()
     }
 
     async fn gets_response(&self, request: &str) -> bool {

@@ -44,14 +44,16 @@ fn take(
         if address == range.gateway {
             return Err(Error::failed(format!("requested ip {address} is subnet's gateway")));
         }
-        return if store.reserve(address, owner, index)? {
+        // The round robin stays where it is, or it would next give away an address that another pod is about to ask for.
+        return if store.reserve(address, owner)? {
             Ok((address, ip_config(address, range)?))
         } else {
             Err(Error::failed(format!("requested IP address {address} is not available in range set {set}")))
         };
     }
     for (address, range) in set.candidates(store.last_reserved(index)) {
-        if store.reserve(address, owner, index)? {
+        if store.reserve(address, owner)? {
+            store.set_last_reserved(index, address)?;
             return Ok((address, ip_config(address, range)?));
         }
     }

@@ -39,16 +39,19 @@ impl Store {
     }
 
     /// False where somebody has it.
-    pub fn reserve(&self, address: IpAddr, owner: &Attachment, set: usize) -> Result<bool, Error> {
+    pub fn reserve(&self, address: IpAddr, owner: &Attachment) -> Result<bool, Error> {
         if self.is_reserved(address) {
             return Ok(false);
         }
         let path = self.directory.join(address.to_string());
         let content = format!("{}\r\n{}", owner.container_id, owner.ifname);
         Volatile.write(&path, content.as_bytes(), 0o644).map_err(failed("writing", &path))?;
-        let last = self.directory.join(format!("{LAST_PREFIX}{set}"));
-        keelson_files::overwrite(&last, address.to_string()).map_err(failed("writing", &last))?;
         Ok(true)
+    }
+
+    pub fn set_last_reserved(&self, set: usize, address: IpAddr) -> Result<(), Error> {
+        let last = self.directory.join(format!("{LAST_PREFIX}{set}"));
+        keelson_files::overwrite(&last, address.to_string()).map_err(failed("writing", &last))
     }
 
     pub fn is_reserved(&self, address: IpAddr) -> bool {
@@ -145,14 +148,16 @@ mod tests {
         let directory = tempfile::tempdir().expect("directory");
         let store = Store::open(directory.path(), "net").expect("store");
         let address: IpAddr = "10.0.0.2".parse().expect("address");
-        assert!(store.reserve(address, &attachment("a", "eth0"), 0).expect("reserve"));
-        assert!(!store.reserve(address, &attachment("b", "eth0"), 0).expect("reserve"));
+        assert!(store.reserve(address, &attachment("a", "eth0")).expect("reserve"));
+        assert!(!store.reserve(address, &attachment("b", "eth0")).expect("reserve"));
+        assert_eq!(store.last_reserved(0), None);
+        store.set_last_reserved(0, address).expect("write");
         assert_eq!(store.last_reserved(0), Some(address));
         assert_eq!(store.release(&attachment("a", "eth1"), &[address]).expect("release"), 0);
         // This cannot be read, and need not be.
         fs::create_dir(directory.path().join("net/10.0.0.9")).expect("directory");
         assert_eq!(store.release(&attachment("a", "eth0"), &[address]).expect("release"), 1);
-        assert!(store.reserve(address, &attachment("b", "eth0"), 0).expect("reserve"));
+        assert!(store.reserve(address, &attachment("b", "eth0")).expect("reserve"));
     }
 
     #[test]

@@ -61,6 +61,9 @@ pub struct Options {
     /// Share of the requests without a traceparent header that start a trace, from 0 to 1. Needs --otlp-endpoint.
     #[arg(long, default_value_t = 0.0)]
     pub(crate) trace_ratio: f64,
+    /// Directory of the offline cache. `keelson up --autonomous` sets this.
+    #[arg(long, hide = true)]
+    pub(crate) offline_cache_dir: Option<PathBuf>,
     /// IP address on which health checks and metrics are served.
     #[arg(long, default_value = "127.0.0.1")]
     pub(crate) healthz_bind_address: IpAddr,

@@ -35,7 +35,8 @@ pub async fn run(options: Options, process: Process) -> Result<(), Error> {
         process.health.serve(address, None, process.shutdown.clone()).await?;
     }
     let client =
-        Client::from_kubeconfig(&options.kubeconfig, concat!("gateway/", keelson_process::version::number!()))?;
+        Client::from_kubeconfig(&options.kubeconfig, concat!("gateway/", keelson_process::version::number!()))?
+            .with_offline_cache(options.offline_cache_dir.as_deref(), &options.hostname_override, &process.shutdown);
     let server = Server::new(&options, &process.metrics, process.shutdown.clone());
     let directory = options.runtime_dir.clone();
     tokio::select! {

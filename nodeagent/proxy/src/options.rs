@@ -50,6 +50,9 @@ pub struct Options {
     /// Directory shared with the node's agent: `proxy` below the agent's --runtime-dir.
     #[arg(long, default_value = "/run/keelson/node/proxy")]
     pub runtime_dir: PathBuf,
+    /// Directory of the offline cache. `keelson up --autonomous` sets this.
+    #[arg(long, hide = true)]
+    pub(crate) offline_cache_dir: Option<PathBuf>,
     /// IP address on which health checks and metrics are served.
     #[arg(long, default_value = "127.0.0.1")]
     pub healthz_bind_address: IpAddr,

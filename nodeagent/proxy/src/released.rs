@@ -64,8 +64,8 @@ macro_rules! conversions {
     ($($field:ident),*) => {
         fn own(options: Options) -> Own {
             let (node_ip, cluster_cidr) = (vec![options.node_ip], vec![options.cluster_cidr]);
-            let (metrics_ports, disable) = Default::default();
-            Own { node_ip, cluster_cidr, metrics_ports, disable, $($field: options.$field),* }
+            let (metrics_ports, disable, offline_cache_dir) = Default::default();
+            Own { node_ip, cluster_cidr, metrics_ports, disable, offline_cache_dir, $($field: options.$field),* }
         }
 
         fn released(own: Own) -> CommandLine {
@@ -110,9 +110,9 @@ impl CommandLine {
 
 impl From<CommandLine> for Own {
     fn from(CommandLine { options, given }: CommandLine) -> Own {
-        let Own { mut node_ip, mut cluster_cidr, metrics_ports, disable, .. } = given;
+        let Own { mut node_ip, mut cluster_cidr, metrics_ports, disable, offline_cache_dir, .. } = given;
         (node_ip[0], cluster_cidr[0]) = (options.node_ip, options.cluster_cidr);
-        Own { node_ip, cluster_cidr, metrics_ports, disable, ..own(options) }
+        Own { node_ip, cluster_cidr, metrics_ports, disable, offline_cache_dir, ..own(options) }
     }
 }
 

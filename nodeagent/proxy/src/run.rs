@@ -35,7 +35,8 @@ pub async fn run(mut options: Options, process: Process) -> Result<(), Error> {
         process.health.serve(address, None, process.shutdown.clone()).await?;
     }
     let client =
-        Client::from_kubeconfig(&options.kubeconfig, concat!("nodeproxy/", keelson_process::version::number!()))?;
+        Client::from_kubeconfig(&options.kubeconfig, concat!("nodeproxy/", keelson_process::version::number!()))?
+            .with_offline_cache(options.offline_cache_dir.as_deref(), &options.hostname_override, &process.shutdown);
     let context = Parts::start(process, client, options);
     let scraped = context.clone();
     keelson_process::spawn(async move {

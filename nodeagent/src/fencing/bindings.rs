@@ -78,7 +78,7 @@ impl Binder<'_> {
                 continue;
             }
             present.insert(uid);
-            let asks = spec::annotation(pod, REQUEST) == Some("true");
+            let asks = spec::annotation(pod, REQUEST) == Some("true") && self.context.autonomy.is_none();
             let is_wanted = if asks { voters.as_ref().map(Voters::are_enough) } else { Some(false) };
             needs_lease |= is_wanted == Some(true);
             let (binding, guarded) = (lease_gate::binding(pod), report.guarded.get(uid).copied());

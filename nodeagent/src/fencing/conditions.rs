@@ -21,6 +21,9 @@ pub async fn bind(context: &Context, pod: &Pod, id: LeaseId) -> Result<(), Error
 pub async fn unbind(context: &Context, pod: &Pod) -> Result<(), Error> {
     let (reason, cause) = match spec::annotation(pod, REQUEST) {
         None | Some("false") => return write(context, pod, "False", "NotRequested", "").await,
+        Some("true") if context.autonomy.is_some() => {
+            ("AutonomousNode", "the node is autonomous, and keeps its pods while it is cut off")
+        }
         Some("true") => {
             ("TooFewVoters", "the store needs three voters on different machines; join servers or a witness")
         }

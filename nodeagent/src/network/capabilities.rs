@@ -1,6 +1,7 @@
 //! What plugins are told of a pod if they declare the capability (<https://www.cni.dev/docs/conventions/>).
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 use ipnet::IpNet;
 use keelson_objects::quantity::Quantity;
@@ -16,6 +17,8 @@ pub struct Capabilities<'a> {
     pub cgroup: &'a str,
     /// The node's podCIDRs.
     pub subnets: &'a [IpNet],
+    /// The pod asks for these addresses.
+    pub addresses: &'a [IpAddr],
 }
 
 impl Capabilities<'_> {
@@ -28,6 +31,9 @@ impl Capabilities<'_> {
         values.insert("io.kubernetes.cri.pod-annotations".into(), json!(self.annotations));
         if !self.subnets.is_empty() {
             values.insert("ipRanges".into(), self.subnets.iter().map(|subnet| json!([{ "subnet": subnet }])).collect());
+        }
+        if !self.addresses.is_empty() {
+            values.insert("ips".into(), json!(self.addresses));
         }
         values
     }

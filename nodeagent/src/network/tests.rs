@@ -192,7 +192,7 @@ async fn a_plugin_gets_the_capabilities_that_it_declares_at_add_and_del() {
     let add = async |rate: &str| {
         let annotations = [("kubernetes.io/egress-bandwidth".to_owned(), rate.to_owned())].into();
         let subnets = &["10.0.0.0/24".parse().expect("a network")];
-        let more = Capabilities { annotations: &annotations, dns: [&[]; 3], cgroup: "/pod", subnets };
+        let more = Capabilities { annotations: &annotations, dns: [&[]; 3], cgroup: "/pod", subnets, addresses: &[] };
         network.add_with(&pod("sandbox", Path::new("/run/netns/none")), Some(&more)).await
     };
     for wrong in ["fast", "10", "2P"] {

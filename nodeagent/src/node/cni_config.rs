@@ -40,7 +40,7 @@ fn document(network: &Network, pods: &[IpNet], subnets: &[IpNet], mtu: Option<u3
             "forceAddress": true,
             // A pod may reach itself by the address of its Service, or by a port of the node.
             "hairpinMode": true,
-            "capabilities": {"portMappings": true},
+            "capabilities": {"portMappings": true, "ips": true},
             "ipMasq": true,
             "masqueradeExcept": pods,
             "ipam": {

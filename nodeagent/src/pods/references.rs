@@ -6,6 +6,7 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::{ClusterTrustBundleProjection, ConfigMap, PersistentVolumeClaim, Pod, Secret};
 use keelson_client::informer::Informer;
 use keelson_client::newer::ClusterTrustBundle;
+use keelson_client::offline::Folder;
 use keelson_client::{Object, ObjectKey};
 use tokio::task::JoinHandle;
 
@@ -28,6 +29,8 @@ pub struct PodReferences {
     trust_bundles: Option<Arc<Informer<ClusterTrustBundle>>>,
     listeners: Vec<JoinHandle<()>>,
     pub(super) link: Link,
+    /// An autonomous node saves the pod's tokens and PersistentVolumes here.
+    pub(super) saved: Option<Arc<Folder>>,
 }
 
 impl Drop for PodReferences {
@@ -51,7 +54,8 @@ impl References {
         listeners.extend(claims.values().map(|informer| listen(informer, link)));
         let trust_bundles = named.has_trust_bundles.then(|| self.trust_bundles());
         listeners.extend(trust_bundles.iter().map(|informer| listen(informer, link)));
-        PodReferences { namespace, config_maps, secrets, claims, trust_bundles, listeners, link: link.clone() }
+        let saved = self.client.offline_folder("pod", &[spec::uid(pod)]);
+        PodReferences { namespace, config_maps, secrets, claims, trust_bundles, listeners, link: link.clone(), saved }
     }
 }
 

@@ -71,6 +71,9 @@ impl Names {
     }
 
     pub(super) async fn current(&self) -> Result<Option<Catalog>, BoxError> {
+        if self.client.is_offline() {
+            return Err("the node is offline".into());
+        }
         let found = timeout(API_TIMEOUT, self.client.namespaced::<ConfigMap>(NAMESPACE).find(NAME)).await??;
         Ok(found.as_ref().map(parse).transpose()?)
     }

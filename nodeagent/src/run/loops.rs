@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use k8s_openapi::api::core::v1::{Node, Pod};
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod};
 use keelson_client::informer::{Informer, InformerOptions};
 use keelson_process::health::HealthCheck;
 use keelson_process::identity::TlsFiles;
@@ -15,6 +15,7 @@ use tokio::sync::{Notify, watch as state};
 
 use super::error::Error;
 use super::settings::{self, Budget};
+use crate::autonomy::Autonomy;
 use crate::blobs::{Peers, Store};
 use crate::context::Context;
 use crate::eviction::{Enforcer, Evictor, Soft};
@@ -38,6 +39,7 @@ pub struct Loops {
     budget: Budget,
     context: Context,
     nodes: Informer<Node>,
+    volumes: Informer<PersistentVolume>,
     directory: Directory,
     pushed: Arc<Holder>,
     /// Tells the heartbeat to report the node's status at once.
@@ -45,7 +47,7 @@ pub struct Loops {
 }
 
 impl Loops {
-    /// Starts watching the Nodes and the pushed images. Nothing else runs before [`Loops::run`].
+    /// Starts watching the Nodes, the node's volumes and the pushed images. Nothing else runs before [`Loops::run`].
     pub fn new(options: Options, budget: Budget, mut context: Context) -> Loops {
         let without_images = InformerOptions::default().transform(forget_images);
         let nodes = Informer::start(&context.client, without_images, &context.process.shutdown);
@@ -60,11 +62,18 @@ impl Loops {
         let pushed =
             Holder::new(Names::start(&context.client, &context.node.root_dir, &context.process.shutdown), peers);
         context.pushed = Some(pushed.clone());
+        let volumes = local_volumes::watch(&context);
+        if options.offline_cache_dir.is_some() {
+            let runtime_classes =
+                Informer::start(&context.client, InformerOptions::default(), &context.process.shutdown);
+            context.autonomy = Some(Arc::new(Autonomy { runtime_classes, volumes: volumes.clone() }));
+        }
         Loops {
             options,
             budget,
             context,
             nodes,
+            volumes,
             pushed,
             directory: Directory::default(),
             status_changed: Arc::default(),
@@ -132,13 +141,12 @@ impl Loops {
 
     /// Registers CSI drivers, moves local volumes, maintains sized ones, and removes those that have been released.
     async fn maintain_volumes(&self, identity: TlsFiles) -> Result<(), Error> {
-        let context = &self.context;
+        let Loops { context, volumes, .. } = self;
         let directories = context.directories();
         let drivers = || context.csi.run(self.nodes.clone(), &context.process.shutdown);
         if let Some(threshold) = self.budget.thresholds.disk_available {
             context.provision.disk_threshold.get_or_init(|| threshold);
         }
-        let volumes = local_volumes::watch(context);
         let mover = Arc::new(Mover {
             context: context.clone(),
             directories: directories.clone(),
@@ -160,7 +168,7 @@ impl Loops {
                 crate::standby::run(mover.clone()),
                 moves::run(mover),
                 sized::run(sized),
-                supervised!("volume-use", overuse::run(context, &volumes))
+                supervised!("volume-use", overuse::run(context, volumes))
             )
         };
         let removal =

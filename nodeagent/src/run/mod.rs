@@ -58,6 +58,8 @@ pub(crate) async fn run(mut options: Options, process: Process) -> Result<(), Er
         let ended = crate::pods::farewell::end_all(&runtime, &client, &facts.root_dir, at_most).await;
         return ended.map_err(|source| Error::Part { part: "the end of the pods", source });
     }
+    settings::check_autonomy(&options)?;
+    let client = client.with_offline_cache(options.offline_cache_dir.as_deref(), &facts.name, &process.shutdown);
     share_resolv_conf(&options)?;
     let Some(runtime) = connect(&options, facts.ips[0], &process).await? else { return Ok(()) };
     let runtime_version = runtime.version().await?;

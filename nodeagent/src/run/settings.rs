@@ -249,3 +249,13 @@ pub fn runtime_options(options: &Options) -> Result<runtime::Options, Error> {
         ..runtime::Options::default()
     })
 }
+
+/// Rejects the flags that would end the pods of an autonomous node when it is cut off or shut down.
+pub fn check_autonomy(options: &Options) -> Result<(), Error> {
+    let ends_pods = options.fencing_watchdog.is_some() || !options.shutdown_grace_period.is_zero();
+    if options.offline_cache_dir.is_some() && ends_pods {
+        let why = "an autonomous node cannot have --fencing-watchdog or --shutdown-grace-period, which end its pods";
+        return Err(Error::Options(why.to_owned()));
+    }
+    Ok(())
+}

@@ -35,6 +35,8 @@ pub struct PodDetails {
     pub annotations: BTreeMap<String, String>,
     /// The resources of all containers together, without the pod's overhead.
     pub containers: Resources,
+    /// If there are any, the pod needs exactly these addresses.
+    pub addresses: Vec<IpAddr>,
 }
 
 impl Runtime {
@@ -142,6 +144,7 @@ impl Runtime {
             dns: [&spec.dns.servers, &spec.dns.searches, &spec.dns.options],
             cgroup: &spec.cgroup_parent,
             subnets: &subnets,
+            addresses: &details.addresses,
         };
         self.inner
             .network

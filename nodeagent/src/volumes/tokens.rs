@@ -16,6 +16,7 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::authentication::v1::{BoundObjectReference, TokenRequest as Request, TokenRequestSpec};
 use k8s_openapi::api::core::v1::{Pod, ServiceAccount};
 use keelson_client::Client;
+use keelson_client::offline::Folder;
 use parking_lot::Mutex;
 
 use super::payload::TokenRequest;
@@ -27,6 +28,8 @@ use crate::time::later;
 const MAX_USE_TIME: SignedDuration = SignedDuration::from_hours(24);
 /// The clock difference that the API server tolerates when it validates a token.
 const MAX_CLOCK_SKEW: SignedDuration = SignedDuration::from_secs(60);
+/// A saved token may have expired, so it is replaced this soon after a server responds again.
+const SAVED_USE_TIME: SignedDuration = SignedDuration::from_secs(20);
 /// Interval between checks whether the wall clock has jumped.
 const CLOCK_CHECK_PERIOD: Duration = Duration::from_secs(4);
 
@@ -85,6 +88,24 @@ impl Tokens {
             Some(known) if known.due(Clocks::now()) > Timestamp::now() => Ok(known.token),
             _ => self.issue_and_cache(pod, request).await,
         }
+    }
+
+    /// Like [`Tokens::get`], but returns the token that was last saved in `folder` while the node is offline.
+    pub(crate) async fn get_or_saved(
+        &self,
+        pod: &Pod,
+        request: &TokenRequest,
+        folder: &Arc<Folder>,
+    ) -> Result<String, ConfigError> {
+        let seconds = request.expiration_seconds.to_string();
+        let token = folder.remember(&["token", &seconds, &request.audience], self.get(pod, request)).await?;
+        let (asked, mut issued) = (Clocks::now(), self.issued.lock());
+        let own = issued.entry(spec::uid(pod).to_owned()).or_default();
+        if own.get(request).is_none_or(|known| known.due(asked) <= asked.wall) {
+            let renew_at = later(asked.wall, SAVED_USE_TIME);
+            own.insert(request.clone(), Issued { token: token.clone(), renew_at, asked });
+        }
+        Ok(token)
     }
 
     /// When the first of the pod's tokens is due for renewal.

@@ -23,7 +23,7 @@ use std::net::Ipv4Addr;
 use std::process::ExitCode;
 
 use keelson_client::Client;
-use keelson_files::Volatile;
+use keelson_files::{Durable, Volatile};
 use keelson_process::{BoxError, Process, configuration, supervised, version};
 use tokio::sync::watch;
 
@@ -49,6 +49,9 @@ async fn run(options: &Options, process: Process) -> Result<(), BoxError> {
             .await?;
     }
     Volatile.create_directory(&keelson_mesh::directory(&options.runtime_dir), 0o700)?;
+    if let Some(Err(error)) = options.offline_cache_dir.as_ref().map(|cache| Durable.create_directory(cache, 0o700)) {
+        tracing::error!(%error, "after a reboot, the tunnel will need the API server");
+    }
     let client = Client::from_kubeconfig(&options.kubeconfig, concat!("tunnel/", version::number!()))?;
     let (publisher, mut view) = watch::channel(None);
     let mut membership = Membership::start(options, client, &process.shutdown, publisher);

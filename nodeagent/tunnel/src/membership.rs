@@ -1,7 +1,7 @@
 //! Follows the cluster's Nodes, and publishes this node's key and endpoints.
 //!
 //! What it knows is also kept in the runtime directory, so that a restarted process needs no API server. A reboot forgets it, and so
-//! no private key reaches a disk, a backup or a cloned machine.
+//! no private key reaches a disk, a backup or a cloned machine. Only an autonomous node has a second copy, in its offline cache.
 
 use std::net::{IpAddr, UdpSocket};
 use std::path::PathBuf;
@@ -10,7 +10,7 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::{Node, NodeStatus};
 use keelson_client::informer::{Event, Informer, InformerOptions};
 use keelson_client::{Client, Patch};
-use keelson_files::Volatile;
+use keelson_files::{Durability, Durable, Volatile};
 use keelson_mesh::{ANNOTATION, PORT};
 use keelson_process::{BoxError, Shutdown, next_poll};
 use serde::{Deserialize, Serialize};
@@ -38,7 +38,6 @@ pub struct Membership<'a> {
     options: &'a Options,
     client: Client,
     nodes: Informer<Node>,
-    file: PathBuf,
     /// These are the members as their Nodes describe them, with any conflicts.
     claimed: Members,
     view: View,
@@ -52,11 +51,11 @@ impl<'a> Membership<'a> {
         shutdown: &Shutdown,
         publisher: watch::Sender<Option<View>>,
     ) -> Self {
-        let file = keelson_mesh::directory(&options.runtime_dir).join("view.json");
-        let saved: Option<View> = keelson_files::read(&file).ok().and_then(|text| serde_json::from_slice(&text).ok());
+        let saved: Option<View> =
+            view_files(options).find_map(|(_, file)| serde_json::from_slice(&keelson_files::read(&file).ok()?).ok());
         publisher.send_replace(saved.clone());
         let nodes = Informer::start(&client, InformerOptions::default().transform(trim), shutdown);
-        Membership { options, client, nodes, file, claimed: Members::new(), view: saved.unwrap_or_default(), publisher }
+        Membership { options, client, nodes, claimed: Members::new(), view: saved.unwrap_or_default(), publisher }
     }
 
     pub async fn follow(&mut self) -> Result<(), BoxError> {
@@ -112,10 +111,12 @@ impl<'a> Membership<'a> {
     }
 
     fn share_view(&self) -> Result<(), BoxError> {
-        if let Err(error) = Volatile.write(&self.file, &serde_json::to_vec(&self.view)?, 0o600) {
-            tracing::warn!(%error, "after a restart, the tunnel will need the API server");
-            // The earlier view may have a node that has been removed since.
-            Volatile.remove(&self.file)?;
+        for (durability, file) in view_files(self.options) {
+            if let Err(error) = durability.write(&file, &serde_json::to_vec(&self.view)?, 0o600) {
+                // The earlier view may have a node that has been removed since.
+                let is_removed = durability.remove(&file).is_ok();
+                tracing::warn!(file = %file.display(), %error, is_removed, "cannot save the tunnel's key and peers");
+            }
         }
         self.publisher.send_replace(Some(self.view.clone()));
         Ok(())
@@ -146,6 +147,12 @@ impl<'a> Membership<'a> {
         timeout(TIMEOUT, nodes.patch(&self.options.hostname_override, &Patch::Merge(patch))).await??;
         Ok(())
     }
+}
+
+fn view_files(options: &Options) -> impl Iterator<Item = (Durability, PathBuf)> {
+    let directories =
+        [(Volatile, Some(keelson_mesh::directory(&options.runtime_dir))), (Durable, options.offline_cache_dir.clone())];
+    directories.into_iter().filter_map(|(durability, directory)| Some((durability, directory?.join("view.json"))))
 }
 
 fn trim(node: &mut Node) {

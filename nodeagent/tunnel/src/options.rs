@@ -33,6 +33,9 @@ pub struct Options {
     /// The agent's --runtime-dir.
     #[arg(long)]
     pub runtime_dir: PathBuf,
+    /// Directory in which the key and the peers outlive a reboot.
+    #[arg(long)]
+    pub offline_cache_dir: Option<PathBuf>,
     /// The cluster's CA, for connections to and from relays.
     #[arg(long)]
     pub client_ca_file: PathBuf,

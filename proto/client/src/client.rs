@@ -4,10 +4,12 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use keelson_process::Shutdown;
 use keelson_wire::api::{self as wire, LeaderGuard, Verb};
 use serde_json::Value;
 
 use crate::error::status_error;
+use crate::offline::{Folder, OfflineCache};
 use crate::transport::Transport;
 use crate::watch::Events;
 use crate::{Api, ClientOptions, Error, Kubeconfig, Object, Resource, WatchOptions, failover};
@@ -24,6 +26,7 @@ pub struct Client {
     field_manager: Arc<str>,
     guard: Option<Arc<LeaderGuard>>,
     pub(crate) writes: Option<Arc<dyn WriteObserver>>,
+    offline_cache: Option<Arc<OfflineCache>>,
 }
 
 impl Client {
@@ -42,7 +45,7 @@ impl Client {
         let field_manager = user_agent.split('/').next().unwrap_or_default().into();
         let transport = Arc::new(Transport::new(options)?);
         keelson_process::spawn(failover::run(Arc::downgrade(&transport), kubeconfig.map(Path::to_owned), user_agent));
-        Ok(Client { field_manager, transport, guard: None, writes: None })
+        Ok(Client { field_manager, transport, guard: None, writes: None, offline_cache: None })
     }
 
     /// From a kubeconfig whose server is a gRPC listener; `user_agent` is `name/version`. The client follows changes of
@@ -58,7 +61,27 @@ impl Client {
         Client { guard: Some(Arc::new(guard)), ..self.clone() }
     }
 
-    /// The same without notes: a cache that held the notes which hold it would never be freed.
+    /// Internal to Keelson. With a `directory`, informers save their objects there, and start from them while no server responds.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_offline_cache(self, directory: Option<&Path>, node: &str, shutdown: &Shutdown) -> Client {
+        let start = |directory| OfflineCache::start(directory, node, self.transport.clone(), shutdown.clone());
+        Client { offline_cache: directory.map(start), ..self }
+    }
+
+    /// Internal to Keelson. It is never true for a client without an offline cache.
+    #[doc(hidden)]
+    pub fn is_offline(&self) -> bool {
+        self.offline_cache.as_ref().is_some_and(|cache| cache.is_offline())
+    }
+
+    /// Internal to Keelson. Returns the folder of this identity, if the client has an offline cache.
+    #[doc(hidden)]
+    pub fn offline_folder(&self, kind: &str, identity: &[&str]) -> Option<Arc<Folder>> {
+        self.offline_cache.as_ref().map(|cache| cache.folder(kind, identity))
+    }
+
+    /// The client without notes: a cache that held the notes which hold it would never be freed.
     pub(crate) fn for_reading(&self) -> Client {
         Client { writes: None, ..self.clone() }
     }

@@ -41,7 +41,7 @@ async fn follow(transport: &Weak<Transport>, kubeconfig: Option<&Path>, user_age
 }
 
 /// Asks for an object that every cluster has and every component may read. A server that lacks its store cannot respond.
-async fn responds(transport: &Transport, server: Arc<str>) -> bool {
+pub(crate) async fn responds(transport: &Transport, server: Arc<str>) -> bool {
     let [version, resource, namespace, name] = ["v1", "services", "default", "kubernetes"].map(str::to_owned);
     let target = Some(Target { version, resource, namespace, name, ..Target::default() });
     let Ok(mut line) = transport.line(&server) else { return false };

@@ -32,6 +32,8 @@ mod metrics;
 #[doc(hidden)]
 pub mod newer;
 mod object;
+#[doc(hidden)]
+pub mod offline;
 mod options;
 pub mod placement;
 pub mod questions;

@@ -89,7 +89,14 @@ fn the_crates_under_proto_are_layered() {
         ("keelson-questions", &[]),
         (
             "keelson-client",
-            &["keelson-formats", "keelson-wire", "keelson-objects", "keelson-process", "keelson-questions"],
+            &[
+                "keelson-files",
+                "keelson-formats",
+                "keelson-wire",
+                "keelson-objects",
+                "keelson-process",
+                "keelson-questions",
+            ],
         ),
         ("keelson-fencing", &["keelson-wire"]),
         ("keelson-failover", &["keelson-process"]),

@@ -5,6 +5,7 @@
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Taint};
+use keelson_client::offline::KEEP_PODS_LABEL;
 
 use super::health;
 use crate::objects::{meta, nodes};
@@ -25,9 +26,6 @@ const BY_CONDITION: [(&str, &str, &str); 6] = [
 
 const NO_SCHEDULE: &str = "NoSchedule";
 pub const NO_EXECUTE: &str = "NoExecute";
-
-/// With the value `true`, the node's pods are not evicted while it is unreachable. Its site may only be cut off.
-const KEEP_PODS_LABEL: &str = "keelson.dev/keep-pods";
 
 /// Returns the taints for which pods have to leave the node.
 pub(super) fn enforced(node: &Node) -> Vec<Taint> {

@@ -12,9 +12,10 @@ use super::spelling;
 use crate::host::arguments::text;
 
 /// Keys that are flags of `up` or `join`.
-pub const FLAGS: [&str; 23] = [
+pub const FLAGS: [&str; 24] = [
     "advertise-address",
     "allow-overlap",
+    "autonomous",
     "behind-nat",
     "binaries",
     "cluster-cidr",

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use keelson_cli::{in_time, say};
+use keelson_client::offline::KEEP_PODS_LABEL;
 use keelson_client::{Client, Patch, Resource};
 use keelson_objects::names;
 use keelson_supervisor::cluster::{Cluster, Settings};
@@ -44,6 +45,9 @@ pub async fn apply(client: &Client, cluster: &Cluster) {
         let mut settings = cluster.settings.clone().unwrap_or_default();
         if cluster.is_server() && index == 0 {
             settings.labels.entry(CONTROL_PLANE.to_owned()).or_default();
+        }
+        if settings.autonomous {
+            settings.labels.insert(KEEP_PODS_LABEL.to_owned(), true.to_string());
         }
         for (what, verb, patch_of) in [
             ("labels", "label", labels_patch as fn(&Value, &Settings) -> Option<Value>),

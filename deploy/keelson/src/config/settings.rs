@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use clap::Args;
+use clap::builder::BoolishValueParser;
 use keelson_cli::{Error, Result, say};
 use keelson_supervisor::cluster::{Cluster, Flags, LastGood, Layout, Settings, binary};
 use keelson_supervisor::plan::{self, Facts, gateway};
@@ -31,6 +32,11 @@ pub struct ComponentFlags {
     /// Drop the --flag options of earlier commands
     #[arg(long)]
     reset_flags: bool,
+
+    /// On a worker: start its pods after a reboot even if no server responds. This keeps their Secrets on the disk
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(value_parser = BoolishValueParser::new(), hide_possible_values = true)]
+    autonomous: Option<bool>,
 
     #[arg(skip)]
     keeps_stored: bool,
@@ -81,8 +87,20 @@ impl ComponentFlags {
         let flags = cluster.extra_flags.values().flatten();
         let digests = flags.filter_map(|flag| Some((flag.clone(), digest(layout, flag)?))).collect();
         let environment = proxy_environment(&config, cluster);
-        cluster.settings =
-            Some(Settings { file: config.named.clone(), given: given.clone(), digests, environment, labels, taints });
+        let autonomous = self.autonomous.unwrap_or(cluster.is_autonomous()) && !cluster.has_store();
+        // One configuration file may serve all machines, so this is no error.
+        if self.autonomous == Some(true) && !autonomous {
+            say!("\nWarning: only a worker can be autonomous, so this machine is not.");
+        }
+        cluster.settings = Some(Settings {
+            file: config.named.clone(),
+            given: given.clone(),
+            digests,
+            environment,
+            labels,
+            taints,
+            autonomous,
+        });
 
         let is_changed = cluster.extra_flags != before.flags
             || before.settings.as_ref().is_some_and(|settings| Some(settings) != cluster.settings.as_ref());

@@ -142,6 +142,7 @@ fn in_force(cluster: &Cluster) -> Vec<Row> {
             Some(cluster.networking.node_ports.as_deref().unwrap_or(DEFAULT_NODE_PORTS).to_owned()),
         ),
         ("disable", Some(disabled(&cluster.networking))),
+        ("autonomous", cluster.is_autonomous().then(|| true.to_string())),
         ("encrypt-network", cluster.networking.encryption.map(|encryption| encryption.enabled.to_string())),
         ("cluster-dns", Some(cluster.dns_address().to_string())),
         ("cluster-domain", Some(cluster.domain().to_owned())),

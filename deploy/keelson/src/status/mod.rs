@@ -20,6 +20,8 @@ use crate::host::{health, integrity, logs};
 use crate::{doctor, fleet, images, store, wireguard};
 use standing::Standing;
 
+pub const OFFLINE_NOTE: &str = "This node is autonomous: until a server responds, it runs the pods of its offline cache. See `keelson logs nodeagent`.";
+
 #[derive(Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Status {
@@ -138,6 +140,9 @@ pub async fn status(layout: &Layout, format: Format) -> Result<()> {
         status.problems.extend(error.iter().map(|error| format!("store member {name}: {error}")));
     }
     let nodes = servers.iter().find_map(|(_, nodes)| nodes.as_ref().ok());
+    if nodes.is_none() && supervisor_running && cluster.is_autonomous() {
+        status.notes.push(OFFLINE_NOTE.to_owned());
+    }
     status.nodes = nodes.into_iter().flatten().map(summary).collect();
     status.problems.extend(images::problems(layout, &cluster, nodes.into_iter().flatten()));
     status.notes.extend(nodes.into_iter().flatten().filter_map(disk_pressure));

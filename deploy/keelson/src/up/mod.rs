@@ -24,7 +24,7 @@ use keelson_supervisor::{api, duplicate, files, hangs, keys};
 use crate::backup::{self, trial};
 use crate::config::{self, node_metadata};
 use crate::host::{integrity, permissions, person};
-use crate::status::damaged_store;
+use crate::status::{self, damaged_store};
 use crate::{doctor, store, upgrade, wireguard};
 use options::configure;
 
@@ -179,7 +179,8 @@ async fn start_worker(layout: &Layout, cluster: &Cluster, progress: &mut Progres
     warn_of_firewalls(cluster);
     progress.step("Starting the processes", async { start(layout, cluster) }).await?;
     let client = api::client(layout)?;
-    progress.step("Reaching the API server", waiting::wait_until_served(layout, &client)).await?;
+    let reached = progress.step("Reaching the API server", waiting::wait_until_served(layout, &client)).await;
+    reached.map_err(|error| if cluster.is_autonomous() { error.quoting(status::OFFLINE_NOTE) } else { error })?;
     progress.step("Waiting for the node", wait_for_nodes(layout, cluster)).await
 }
 

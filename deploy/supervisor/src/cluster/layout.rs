@@ -117,6 +117,11 @@ impl Layout {
         self.state().join("nodes").join(node)
     }
 
+    /// An autonomous node has a directory in it for each of its processes.
+    pub fn offline_cache(&self, node: &str) -> PathBuf {
+        self.node_state(node).join("offline")
+    }
+
     /// Archives that every node loads when it starts.
     pub fn images(&self) -> PathBuf {
         self.state().join("images")

@@ -147,6 +147,8 @@ pub struct Settings {
     pub environment: BTreeMap<String, String>,
     pub labels: BTreeMap<String, String>,
     pub taints: Vec<String>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub autonomous: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -296,6 +298,11 @@ impl Cluster {
     pub fn is_behind_nat(&self) -> bool {
         let is_overlay = |address| keelson_mesh::is_overlay_address(&self.machine_name(), address);
         self.networking.encryption.is_some() && self.address.is_some_and(is_overlay)
+    }
+
+    /// An autonomous worker starts its pods from its offline cache while no server responds.
+    pub fn is_autonomous(&self) -> bool {
+        self.settings.as_ref().is_some_and(|settings| settings.autonomous)
     }
 
     /// Whether the cluster can have no server but this machine.

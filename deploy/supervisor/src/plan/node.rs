@@ -25,24 +25,26 @@ pub fn containerd(cluster: &Cluster, layout: &Layout, facts: &Facts, index: usiz
     ProcessSpec { binary: facts.containerd.clone(), arguments, stage: Stage::Runtime, ..process }
 }
 
-/// Who the node is, and where.
-fn node_flags<'a>(cluster: &Cluster, layout: &'a Layout, facts: &Facts, index: usize) -> Flags<'a> {
+/// Tells a `component` who the node is, and where.
+fn node_flags<'a>(cluster: &Cluster, layout: &'a Layout, facts: &Facts, index: usize, component: &str) -> Flags<'a> {
     let node = &cluster.node_names()[index];
     let addresses = match cluster.network {
         Network::Host => PerFamily { first: host_address(cluster, facts), second: cluster.second_address },
         Network::Namespaces => cluster.node_addresses(index),
     };
+    let offline_cache = layout.offline_cache(node).join(component);
     Flags::new(layout)
         .path("kubeconfig", layout.kubeconfig(node))
         .set("hostname-override", node)
         .set("node-ip", addresses)
+        .optional("offline-cache-dir", cluster.is_autonomous().then_some(offline_cache.display()))
 }
 
 /// The proxy shares the agent's identity: to the API server both are the node.
 pub fn nodeproxy(cluster: &Cluster, layout: &Layout, facts: &Facts, index: usize) -> ProcessSpec {
     let node = &cluster.node_names()[index];
     let name = format!("nodeproxy-{node}");
-    let flags = node_flags(cluster, layout, facts, index)
+    let flags = node_flags(cluster, layout, facts, index, "nodeproxy")
         .set("cluster-cidr", cluster.ranges.pods)
         .set("cluster-dns", cluster.dns_address())
         .set("cluster-domain", cluster.domain())
@@ -59,7 +61,7 @@ pub fn nodeproxy(cluster: &Cluster, layout: &Layout, facts: &Facts, index: usize
 /// It is the node too. It keeps no spans on disk, for which a thread would wake while there is nothing to serve.
 pub fn gateway(cluster: &Cluster, layout: &Layout, facts: &Facts, index: usize) -> ProcessSpec {
     let node = &cluster.node_names()[index];
-    let flags = node_flags(cluster, layout, facts, index)
+    let flags = node_flags(cluster, layout, facts, index, "gateway")
         .optional("cluster-domain", Some(cluster.domain()).filter(|domain| *domain != DOMAIN))
         .path("runtime-dir", layout.node_runtime(node).join("gateway"))
         .set("healthz-port", cluster.ports().gateway_health);
@@ -71,7 +73,7 @@ pub fn gateway(cluster: &Cluster, layout: &Layout, facts: &Facts, index: usize) 
 /// It runs from the agent's binary, with the node's identity.
 pub fn tunnel(cluster: &Cluster, layout: &Layout, facts: &Facts, index: usize) -> ProcessSpec {
     let node = &cluster.node_names()[index];
-    let flags = node_flags(cluster, layout, facts, index)
+    let flags = node_flags(cluster, layout, facts, index, keelson_mesh::PROCESS)
         .optional("advertise-address", cluster.advertise_address)
         .set("cluster-cidr", cluster.ranges.pods)
         .set("cni-bridge", cluster.pod_bridge())
@@ -95,7 +97,7 @@ pub fn nodeagent(cluster: &Cluster, layout: &Layout, facts: &Facts, index: usize
         false => (CNI_CONFIGURATIONS.into(), format!("{CNI_BINARIES},{own_plugins}"), ""),
     };
     let reserved = if cluster.is_server() { RESERVED_ON_SERVER } else { RESERVED_ON_WORKER };
-    let flags = node_flags(cluster, layout, facts, index)
+    let flags = node_flags(cluster, layout, facts, index, "nodeagent")
         .optional("address", cluster.ranges.has(Family::V6).then(|| cluster.any_address()))
         .path("root-dir", state.join("agent"))
         .optional("standard-paths-root", (cluster.network == Network::Host).then(|| layout.root().display()))

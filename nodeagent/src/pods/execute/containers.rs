@@ -57,6 +57,11 @@ impl Job {
         }
         self.check_mounts_respond(&container).await?;
         self.context.lease_gate.pass(&self.pod).await.map_err(|error| Failure::because("WaitingForLease", error))?;
+        // Offline, a proxy that lacks its policies would leave the pod open for as long as the site is cut off.
+        let needs_policies = self.context.client.is_offline() && !sandbox.host_network && !spec::is_static(&self.pod);
+        if needs_policies && !self.context.policy_gate.confirms(&sandbox.pod, &sandbox.ips).await {
+            return Err(Failure::new("the pod's NetworkPolicies are not in force; see `keelson logs nodeproxy`"));
+        }
         throttled(&self.context.starts, self.create_and_start(&container, sandbox, attempt, pushed_image)).await
     }
 

@@ -153,7 +153,12 @@ impl Job {
     async fn image_for(&self, container: &Container) -> Result<runtime::Image, ensure::Failure> {
         let (context, secrets) = (&self.context, self.references.pull_secrets(&self.pod));
         let (namespace, pushed) = (spec::namespace(&self.pod), context.pushed.as_deref());
-        ensure::ensure_in(namespace, pushed, &context.runtime, &self.events, container, &secrets).await
+        let mut container = Cow::Borrowed(container);
+        if context.client.is_offline() && container.image_pull_policy.as_deref() == Some("Always") {
+            // The registry is most likely out of reach too. The pod still needs the credentials of a private image.
+            container.to_mut().image_pull_policy = Some("IfNotPresent".to_owned());
+        }
+        ensure::ensure_in(namespace, pushed, &context.runtime, &self.events, &container, &secrets).await
     }
 
     /// Makes the image of container `name` available according to its pull policy, and returns the image ID.

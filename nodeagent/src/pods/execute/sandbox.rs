@@ -6,11 +6,12 @@ use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::{ContainerPort, Pod};
 use k8s_openapi::api::node::v1::RuntimeClass;
-use keelson_client::Error;
+use keelson_process::BoxError;
 
 use super::super::message::{Done, Failure};
 use super::super::{cgroups, dns, host_ports, security};
 use super::Job;
+use crate::autonomy::published_addresses;
 use crate::fairness::throttled;
 use crate::runtime::{self, PodDetails, PodIdentity, PortMapping, Protocol, Resources, SandboxSpec};
 use crate::spec::{self, Role};
@@ -47,9 +48,11 @@ impl Job {
             wireguard.wait_until_in_force().await.map_err(|error| self.report_sandbox_failure(error))?;
         }
         let annotations = self.pod.metadata.annotations.clone().unwrap_or_default();
+        let published = self.context.offline().map(|_| published_addresses(&self.pod)).transpose();
         let details = PodDetails {
             may_omit_pause: !self.context.pause_containers,
             annotations,
+            addresses: published.map_err(|error| self.report_sandbox_failure(error))?.unwrap_or_default(),
             containers: cgroups::of_containers(&self.pod),
         };
         let made = throttled(&self.context.starts, self.context.runtime.create_sandbox_with(&spec, details)).await;
@@ -84,10 +87,11 @@ impl Job {
     }
 
     /// Fetches the handler name of the pod's RuntimeClass. Returns an empty string if the pod names no class.
-    async fn runtime_handler(&self) -> Result<String, Error> {
-        match &spec::spec(&self.pod).runtime_class_name {
-            Some(class) => Ok(self.context.client.all::<RuntimeClass>().get(class).await?.handler),
-            None => Ok(String::new()),
+    async fn runtime_handler(&self) -> Result<String, BoxError> {
+        let Some(class) = &spec::spec(&self.pod).runtime_class_name else { return Ok(String::new()) };
+        match self.context.offline() {
+            Some(autonomy) => Ok(autonomy.runtime_handler(class)?),
+            None => Ok(self.context.client.all::<RuntimeClass>().get(class).await?.handler),
         }
     }
 

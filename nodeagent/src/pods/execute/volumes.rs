@@ -202,9 +202,23 @@ impl Job {
             }
         }
         let name = claimed::evaluate(found.as_ref(), claim)?;
-        let volume = self.context.client.all::<PersistentVolume>().get(&name).await;
-        let volume = volume.map_err(|error| format!("failed to fetch PV {name:?} from API server: {error}"))?;
+        let volume = self.fetch_volume(&name).await?;
         claimed::confirm(&volume, &found.unwrap_or_default())?;
+        Ok(volume)
+    }
+
+    async fn fetch_volume(&self, name: &str) -> Result<PersistentVolume, String> {
+        let api = self.context.client.all::<PersistentVolume>();
+        let failed = |error| format!("failed to fetch PV {name:?} from API server: {error}");
+        let Some((saved, autonomy)) = self.references.saved.as_ref().zip(self.context.autonomy.as_ref()) else {
+            return api.get(name).await.map_err(failed);
+        };
+        let mut is_current = false;
+        let request = async { api.get(name).await.inspect(|_| is_current = true) };
+        let volume = Box::pin(saved.remember(&["volume", name], request)).await.map_err(failed)?;
+        if !is_current && self.context.directories().was_provisioned_here(&volume) {
+            return autonomy.own_volume(name);
+        }
         Ok(volume)
     }
 
@@ -212,7 +226,10 @@ impl Job {
     async fn tokens(&self) -> Result<BTreeMap<payload::TokenRequest, String>, Failure> {
         let mut tokens = BTreeMap::new();
         for request in payload::token_requests(&self.pod) {
-            let token = self.context.tokens.get(&self.pod, &request).await;
+            let token = match &self.references.saved {
+                Some(saved) => Box::pin(self.context.tokens.get_or_saved(&self.pod, &request, saved)).await,
+                None => self.context.tokens.get(&self.pod, &request).await,
+            };
             let token = token
                 .map_err(|error| Failure::new(format!("MountVolume.SetUp failed for a projected volume : {error}")))?;
             tokens.insert(request, token);

@@ -10,6 +10,7 @@ mod freshness;
 mod held;
 pub mod index;
 mod reflector;
+mod saved;
 mod subscription;
 mod unreadable;
 

@@ -15,6 +15,7 @@ use tokio::sync::watch;
 use super::cache::{Cache, Change, Objects};
 use super::freshness::{Progress, is_not_served_yet};
 use super::held::{Held, hold};
+use super::saved::Saved;
 use super::unreadable::{Identity, Unreadable};
 use crate::watch::{decode, object};
 use crate::{Cached, Client, Error, ObjectKey, WatchEvent, WatchOptions};
@@ -115,14 +116,60 @@ impl Reflector {
         &self.target.resource
     }
 
-    /// Opens one watch after another until shutdown, with back-off after failures and a new list after expiry.
+    /// Follows the server until shutdown, and keeps a copy in the offline cache if the client has one.
     async fn run(&self) {
+        let wire::Target { group, version, resource, namespace, .. } = &self.target;
+        let identity = [group, version, namespace, &self.label_selector, &self.field_selector, self.view];
+        let saved = self.client.offline_folder(resource, &identity).map(|folder| Box::new(Saved::new(folder)));
+        let copying = async {
+            let saved = saved.as_deref()?;
+            Some(Box::pin(async { tokio::join!(saved.write(), self.restore(saved)) }).await)
+        };
+        tokio::select! {
+            biased;
+            () = self.follow(saved.as_deref()) => {}
+            Some(_) = copying => {}
+        }
+    }
+
+    /// Fills the cache from the saved copy, if the process is offline before the first list has arrived.
+    async fn restore(&self, saved: &Saved) {
+        let mut synced = self.synced.subscribe();
+        let loaded = tokio::select! {
+            biased;
+            _ = synced.wait_for(|synced| *synced) => return,
+            loaded = saved.load(self.resource()) => loaded,
+        };
+        match loaded {
+            Ok(_) if *self.synced.borrow() => {}
+            Ok(events) => {
+                let mut initial = Some(Initial::default());
+                self.handle_batch(events, &mut Position::Start, &mut initial);
+                self.finish_list(&mut initial);
+            }
+            Err(error) => {
+                let (resource, selector) = (self.resource(), &self.field_selector);
+                tracing::error!(resource, selector, %error, "the offline cache has no usable copy; waiting for a server");
+            }
+        }
+    }
+
+    fn finish_list(&self, initial: &mut Option<Initial>) {
+        if let Some(Initial { objects, unreadable }) = initial.take() {
+            self.cache.replace(objects);
+            self.unreadable.keys.send_replace(unreadable);
+            self.synced.send_replace(true);
+        }
+    }
+
+    /// Opens one watch after another until shutdown, with back-off after failures and a new list after expiry.
+    async fn follow(&self, saved: Option<&Saved>) {
         let mut position = Position::Start;
         let mut backoff = BACKOFF;
         let mut timeout = None;
         loop {
             let mut progressed = false;
-            let ending = self.watch_once(&mut position, timeout.take(), &mut progressed).await;
+            let ending = self.watch_once(&mut position, timeout.take(), saved, &mut progressed).await;
             if progressed {
                 backoff.reset();
             }
@@ -156,7 +203,13 @@ impl Reflector {
     }
 
     /// Runs one watch from `position`, which it advances, and returns why it ended. Sets `progressed` if any event arrived.
-    async fn watch_once(&self, position: &mut Position, timeout: Option<Duration>, progressed: &mut bool) -> Ending {
+    async fn watch_once(
+        &self,
+        position: &mut Position,
+        timeout: Option<Duration>,
+        saved: Option<&Saved>,
+        progressed: &mut bool,
+    ) -> Ending {
         let (resource_version, send_initial_events) = match position {
             Position::Start => (String::new(), true),
             Position::After(version) => (version.clone(), false),
@@ -178,6 +231,9 @@ impl Reflector {
             Err(error) => return Ending::Failed(error),
         };
         let mut initial = send_initial_events.then(Initial::default);
+        if let Some(saved) = saved.filter(|_| send_initial_events) {
+            saved.begin_list();
+        }
         // These futures are reused across batches, because registering them again costs more than decoding a small object.
         let (mut silence, mut stopped) = (pin!(tokio::time::sleep(SILENCE_TIMEOUT)), pin!(self.shutdown.begun()));
         loop {
@@ -196,6 +252,14 @@ impl Reflector {
             };
             silence.as_mut().reset(tokio::time::Instant::now() + SILENCE_TIMEOUT);
             *progressed = true;
+            if let Some(saved) = saved {
+                saved.record(&batch);
+                // A node selects its own pods and volumes, and must not forget at a power cut what it has done about them. The
+                // changes of the whole cluster are too many to wait for.
+                if !(self.label_selector.is_empty() && self.field_selector.is_empty()) {
+                    saved.written().await;
+                }
+            }
             if let Some(ending) = self.handle_batch(batch, position, &mut initial) {
                 return ending;
             }
@@ -218,10 +282,8 @@ impl Reflector {
                 Some(Ok(WatchEvent::Added(object) | WatchEvent::Modified(object))) => Change::Applied(object),
                 Some(Ok(WatchEvent::Deleted(object))) => Change::Deleted(object),
                 Some(Ok(WatchEvent::Bookmark { resource_version, initial_end })) => {
-                    if initial_end && let Some(Initial { objects, unreadable }) = initial.take() {
-                        self.cache.replace(objects);
-                        self.unreadable.keys.send_replace(unreadable);
-                        self.synced.send_replace(true);
+                    if initial_end {
+                        self.finish_list(initial);
                     }
                     if initial.is_none() && !resource_version.is_empty() {
                         *position = Position::After(resource_version);

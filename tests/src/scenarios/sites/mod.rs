@@ -3,6 +3,7 @@
 mod cut_off;
 mod encryption;
 mod nat;
+mod reboot;
 
 use std::path::PathBuf;
 
@@ -12,11 +13,12 @@ use super::World;
 use super::machines::{IMAGE, create, get, on_machines, on_the_wire};
 use crate::harness::{Background, Fleet, Machine, Result, Scenario, busybox, eventually};
 
-pub const SCENARIOS: [Scenario<World>; 3] = [
+pub const SCENARIOS: [Scenario<World>; 4] = [
     Scenario::apart("network-is-encrypted", || on_machines(["node-1", "worker"], encryption::story)),
     Scenario::apart("sites-behind-nat", || on_machines(["node-1", "home", "attic", "branch", "private"], nat::story))
         .slow(),
     Scenario::apart("a-site-is-cut-off", || on_machines(["node-1", "home", "attic"], cut_off::story)).slow(),
+    Scenario::apart("a-site-boots-offline", || on_machines(["node-1", "home", "attic"], reboot::story)).slow(),
 ];
 
 /// Every request and every response has it.
