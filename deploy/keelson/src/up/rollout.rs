@@ -45,6 +45,11 @@ pub async fn wait_for_processes(layout: &Layout, cluster: &Cluster) -> Result<()
     futures::future::try_join_all(waits).await.map(drop)
 }
 
+/// Call it only when the settings have worked: a node that goes back to being autonomous may have no server to refill its cache.
+fn remove_unused_offline_cache(layout: &Layout, cluster: &Cluster) -> Result<()> {
+    if cluster.is_autonomous() { Ok(()) } else { files::remove(&layout.offline_cache(&cluster.machine_name())) }
+}
+
 /// Runs `start`, which starts the processes and waits for them.
 pub async fn guarded(layout: &Layout, cluster: &Cluster, start: impl Future<Output = Result<()>>) -> Result<()> {
     let changed = changed(layout, cluster);
@@ -64,7 +69,7 @@ pub async fn guarded(layout: &Layout, cluster: &Cluster, start: impl Future<Outp
         }
     };
     match (outcome, &cluster.last_good) {
-        (Ok(()), _) => confirm(layout, cluster),
+        (Ok(()), _) => confirm(layout, cluster).and_then(|()| remove_unused_offline_cache(layout, cluster)),
         (Err(error), Some(last_good)) if !changed.is_empty() => {
             say!("Going back to the previous settings.");
             Err(match roll_back(layout, cluster, last_good.clone()).await {

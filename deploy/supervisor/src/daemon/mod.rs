@@ -2,7 +2,6 @@
 //!
 //! Keelson supervises its processes itself, so that it needs no systemd.
 
-mod autonomy;
 mod boot;
 pub mod conditions;
 pub mod encryption;
@@ -127,14 +126,9 @@ async fn supervise(layout: Layout) -> Result<()> {
     }
 }
 
-/// Ends the gateways and the tunnels that have been switched off, and removes the offline caches that have.
+/// Ends the gateways and the tunnels that have been switched off.
 async fn end_unplanned(layout: &Layout, cluster: &Cluster, facts: &plan::Facts) {
     end_of_kind(layout, cluster, facts, gateway::NAME, |node| gateway::runs_on(cluster, node)).await;
-    for node in cluster.node_names().iter().filter(|_| !cluster.is_autonomous()) {
-        if let Err(error) = autonomy::remove_offline_cache(layout, node) {
-            tracing::error!(%error, "Secrets stay on the disk");
-        }
-    }
     if !cluster.networking.is_encrypted() {
         end_of_kind(layout, cluster, facts, keelson_mesh::PROCESS, |_| false).await;
         if let Err(error) = machine::wireguard::remove(layout, cluster).await {

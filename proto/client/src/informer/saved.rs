@@ -1,8 +1,8 @@
-//! The copy of a watch's objects in the offline cache: a file for each object, and a marker while none is missing.
+//! The copy of a watch's objects in the offline cache: a file for each object, and a marker with their number.
 //!
 //! A copy is used whole or not at all, because a missing NetworkPolicy would open pods, and a missing pod would lose its files.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use crate::offline::{Folder, blocking, file_name, readiness};
 use crate::watch::{decode, object};
 use crate::{PartialObject, WatchEvent, key_of};
 
-/// The number is that of the format.
+/// Its name has the version of the format.
 const MARKER: &str = "complete.v1";
 const RETRY: Duration = Duration::from_secs(10);
 /// A slow disk holds back a batch of events for no longer than this.
@@ -37,25 +37,44 @@ impl Changes {
         if later.is_list { *self = later } else { self.files.extend(later.files) }
     }
 
-    /// Whatever could not be written stays in `self`.
+    fn is_empty(&self) -> bool {
+        !self.is_list && self.files.is_empty()
+    }
+}
+
+#[derive(Default)]
+struct Writer {
+    unwritten: Changes,
+    /// These are the files that the marker counts.
+    names: HashSet<String>,
+}
+
+impl Writer {
+    /// New files come before the marker and removals after it, so that no crash leaves fewer files than it says.
     fn write(&mut self, folder: &Folder) -> io::Result<()> {
-        if self.is_list {
+        let Writer { unwritten: Changes { files, is_list }, names } = self;
+        if *is_list {
             folder.create()?;
-            for name in object_files(folder)? {
-                self.files.entry(name).or_default();
+            for name in object_files(folder)?.into_iter().chain(names.drain()) {
+                files.entry(name).or_default();
             }
-            self.is_list = false;
+            *is_list = false;
         }
         let mut outcome = Ok(());
-        self.files.retain(|name, content| {
-            let file = folder.path.join(name);
-            let written = match content {
-                Some(json) => Durable.write(&file, json, 0o600),
-                None => Durable.remove(&file),
+        files.retain(|name, content| {
+            let Some(json) = content else {
+                names.remove(name);
+                return true;
             };
-            written.map_err(|error| outcome = Err(error)).is_err()
+            names.insert(name.clone());
+            Durable.write(&folder.path.join(name), json, 0o600).map_err(|error| outcome = Err(error)).is_err()
         });
-        outcome.and_then(|()| Durable.write(&folder.path.join(MARKER), b"", 0o600))
+        outcome =
+            outcome.and_then(|()| Durable.write(&folder.path.join(MARKER), names.len().to_string().as_bytes(), 0o600));
+        files.retain(|name, content| {
+            content.is_some() || Durable.remove(&folder.path.join(name)).map_err(|error| outcome = Err(error)).is_err()
+        });
+        outcome
     }
 
     fn write_or_invalidate(&mut self, folder: &Folder) -> io::Result<()> {
@@ -100,7 +119,7 @@ impl Saved {
             };
             listing.as_mut().unwrap_or(&mut queued).files.insert(file_name(&[&key.namespace, &key.name]), content);
         }
-        if queued.is_list || !queued.files.is_empty() {
+        if !queued.is_empty() {
             self.is_behind.send_replace(true);
             self.was_queued.notify_one();
         }
@@ -113,22 +132,22 @@ impl Saved {
 
     /// Writes the queued changes as they come. It never returns.
     pub async fn write(&self) {
-        let (unwritten, mut has_failed) = (Arc::new(Mutex::new(Changes::default())), false);
+        let (writer, mut has_failed) = (Arc::new(Mutex::new(Writer::default())), false);
         loop {
             tokio::select! {
                 () = self.was_queued.notified() => {}
                 () = sleep(RETRY), if has_failed => {}
             }
-            unwritten.lock().append(std::mem::take(&mut self.queued.lock()));
-            let (folder, changes) = (self.folder.clone(), unwritten.clone());
-            let outcome = blocking(move || changes.lock().write_or_invalidate(&folder)).await;
+            writer.lock().unwritten.append(std::mem::take(&mut self.queued.lock()));
+            let (folder, writer) = (self.folder.clone(), writer.clone());
+            let outcome = blocking(move || writer.lock().write_or_invalidate(&folder)).await;
             if let (Err(error), false) = (&outcome, has_failed) {
                 let folder = self.folder.path.display();
-                tracing::error!(%folder, %error, "cannot write the offline cache; until then a start needs an API server");
+                tracing::error!(%folder, %error, "cannot write the offline cache; a start now would need a server");
             }
             has_failed = outcome.is_err();
             let queued = self.queued.lock();
-            self.is_behind.send_replace(queued.is_list || !queued.files.is_empty());
+            self.is_behind.send_replace(!queued.is_empty());
         }
     }
 
@@ -137,9 +156,13 @@ impl Saved {
         self.folder.until_offline().await;
         let (folder, has_endpoints) = (self.folder.clone(), resource == "endpointslices");
         blocking(move || {
-            folder.path.join(MARKER).metadata()?;
+            let expected: usize = serde_json::from_slice(&keelson_files::read(&folder.path.join(MARKER))?)?;
+            let names = object_files(&folder)?;
+            if names.len() < expected {
+                return Err(io::Error::other(format!("{} has lost files", folder.path.display())));
+            }
             let mut events = Vec::new();
-            for name in object_files(&folder)? {
+            for name in names {
                 let mut json = keelson_files::read(&folder.path.join(name))?;
                 // Some file systems keep no checksums.
                 serde_json::from_slice::<PartialObject>(&json)?;
@@ -206,6 +229,10 @@ mod tests {
 
         std::fs::write(file("d"), "{")?;
         assert_eq!(play(&saved, "").await, None, "a file is damaged");
+        std::fs::remove_file(file("d"))?;
+        assert_eq!(play(&saved, "+f").await, None, "a file is missing");
+        saved.begin_list();
+        assert_eq!(play(&saved, "+f .").await.as_deref(), Some("f"));
         Ok(())
     }
 }

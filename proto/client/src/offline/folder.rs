@@ -27,9 +27,7 @@ impl Folder {
         }
     }
 
-    /// Fails if the whole cache is gone: the supervisor removes it while the processes that it replaces still run.
     pub(crate) fn create(&self) -> io::Result<()> {
-        self.path.parent().map(Path::metadata).transpose()?;
         Durable.create_directory(&self.path, 0o700)
     }
 

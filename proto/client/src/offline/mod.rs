@@ -29,7 +29,7 @@ pub const KEEP_PODS_LABEL: &str = "keelson.dev/keep-pods";
 const OFFLINE_AFTER: Duration = Duration::from_secs(15);
 const PROBE_PERIOD: Duration = Duration::from_secs(10);
 const PROBE_RETRY: Duration = Duration::from_secs(1);
-/// A folder is removed under this name, so that a crash leaves no half of it under its own.
+/// A folder is removed under this name, so that a new user of its own name does not have to wait.
 const TRASH: &str = "trash";
 
 pub(crate) struct OfflineCache {
@@ -42,7 +42,7 @@ pub(crate) struct OfflineCache {
 impl OfflineCache {
     pub fn start(directory: &Path, node: &str, transport: Arc<Transport>, shutdown: Shutdown) -> Arc<OfflineCache> {
         if let Err(error) = Durable.create_directory(directory, 0o700) {
-            tracing::error!(%error, "cannot create the offline cache; restart the process when the disk works");
+            tracing::error!(%error, "cannot create the offline cache");
         }
         let cache = Arc::new(OfflineCache::new(directory, node));
         let probed = cache.clone();

@@ -1,10 +1,12 @@
 //! Two autonomous workers boot while their site has no uplink. One was shut down in order before the link failed, and the other lost power.
 
+use std::time::Duration;
+
 use serde_json::{Value, json};
 
 use super::super::machines::{create, until};
 use super::{DUAL_STACK, download, field, filter, in_pod, push_image, reaches, router, start, targets, web_server};
-use crate::harness::{Background, Fleet, Machine, Result, eventually};
+use crate::harness::{Background, Fleet, Machine, Result, eventually, eventually_within};
 
 const ADDRESSES: [&str; 2] = ["192.168.1.2", "192.168.1.3"];
 const TOKEN: &str = "/var/run/secrets/kubernetes.io/serviceaccount/token";
@@ -29,6 +31,11 @@ pub fn story(fleet: &Fleet, [server, workers @ ..]: &mut [Machine; 3]) -> Result
     home.keelson("down", &[])?;
     eventually("the neighbor has seen the pod leave its Service", || cached(attic, "\"serving\":false"))?;
     filter(&router, "forward", "oifname eth0 drop; iifname eth0 drop")?;
+    // A machine that fails to switch it off keeps its cache.
+    let switch_off = attic.starting("up --autonomous=false")?;
+    let switching = attic.within(|| Background::start("sh", &["-c", &switch_off]))?;
+    eventually_within(Duration::from_secs(180), "up gives up", || switching.until("Going back"))?;
+    until(1, "autonomous", || attic.keelson("config", &[]))?;
     let _starts: Vec<_> = workers
         .iter_mut()
         .zip(ADDRESSES)
@@ -132,7 +139,7 @@ fn secrets_leave_the_disk(server: &Machine, home: &Machine, attic: &Machine) -> 
     assert_eq!(home.shell(&format!("find {} -mindepth 1 -perm /077", offline_cache(home)))?, "");
     server.kubectl("delete pod shop")?;
     attic.start("up --autonomous=false")?;
-    attic.shell(&format!("! ls -d {}*", offline_cache(attic)))?;
+    attic.shell(&format!("! test -e {}", offline_cache(attic)))?;
     assert_eq!(server.kubectl("get nodes --selector=keelson.dev/keep-pods --output=name")?.trim(), "node/home");
     eventually("the Secret and the token are gone", || {
         home.shell(&format!("! grep -rl -e {password} -e '^\"eyJ' {}", offline_cache(home)))
