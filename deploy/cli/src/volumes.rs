@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::Args;
 use futures::StreamExt as _;
 use keelson_objects::meta;
-use keelson_objects::storage::backups::{LAST_BACKUP, RESTORING};
+use keelson_objects::storage::backups::{LAST_BACKUP, READ_BACK, RESTORING};
 use keelson_objects::storage::directories::NODE;
 use keelson_objects::storage::moves::REQUEST;
 use keelson_objects::storage::sized::{self, Action};
@@ -41,6 +41,7 @@ pub(crate) struct Claim {
     node: Option<String>,
     used_bytes: Option<u64>,
     last_backup: Option<String>,
+    read_back: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     standby: Option<Summary>,
     #[serde(skip)]
@@ -90,6 +91,7 @@ pub(crate) async fn claims(remote: &Remote, namespace: &str) -> Result<Vec<Claim
             node: meta::label(volume, NODE).map(str::to_owned),
             used_bytes: None,
             last_backup: meta::annotation(volume, LAST_BACKUP).map(str::to_owned),
+            read_back: meta::annotation(volume, READ_BACK).map(str::to_owned),
             standby: Summary::of(volume, find_node, keelson_objects::time::now().as_second()),
             is_volume_known: !volume.is_null(),
         });
@@ -139,9 +141,11 @@ pub async fn volumes(common: &remote::Options) -> Result<()> {
             last_backup,
             class,
             standby.unwrap_or(UNKNOWN.to_owned()),
+            claim.read_back.as_deref().map_or(UNKNOWN.to_owned(), when::shown),
         ]
     };
-    let heading = ["NAMESPACE", "CLAIM", "STATUS", "NODE", "USED", "REQUESTED", "LAST BACKUP", "CLASS", "STANDBY"];
+    let heading =
+        ["NAMESPACE", "CLAIM", "STATUS", "NODE", "USED", "REQUESTED", "LAST BACKUP", "CLASS", "STANDBY", "READ BACK"];
     match common.output {
         Format::Json => output::json(&json!({ "claims": claims })),
         Format::Text => output::lines(output::table(heading, claims.into_iter().map(row))),

@@ -14,7 +14,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::stream::{FuturesUnordered, StreamExt as _};
+use keelson_client::ListOptions;
 use keelson_client::informer::{Informer, InformerOptions};
+use keelson_client::local_volumes::image_mode;
+use keelson_client::snapshots::VolumeSnapshotContent;
 use keelson_objects::storage::directories::NODE;
 use keelson_process::{Backoff, BoxError, supervised};
 use tokio::time::{Instant, sleep};
@@ -43,8 +46,10 @@ async fn run_jobs(shared: &Shared) {
     let (mut running, mut busy) = (FuturesUnordered::new(), HashSet::new());
     // Each job that has failed has the number of its failures, and the time of its next attempt.
     let mut failed: HashMap<Job, (u32, Instant)> = HashMap::new();
+    let mut expects_pool = has_snapshots(shared).await;
     loop {
-        let findings = inspect(shared).await;
+        expects_pool |= shared.own_volumes().iter().any(|volume| image_mode(volume).is_some());
+        let findings = inspect(shared, expects_pool).await;
         if findings.is_some() && content_changes.is_none() {
             let (context, own) =
                 (&shared.context, InformerOptions::default().labels(format!("{NODE}={}", shared.context.node.name)));
@@ -55,8 +60,10 @@ async fn run_jobs(shared: &Shared) {
                     .subscribe(),
             );
         }
-        let has_pool = findings.is_some();
-        let jobs = plan::jobs(&shared.own_volumes(), &shared.own_contents(), findings.unwrap_or_default());
+        expects_pool = findings.is_some();
+        let findings = findings.unwrap_or_default();
+        let at_rest = Findings { snapshots: findings.snapshots.clone(), ..Findings::default() };
+        let jobs = plan::jobs(&shared.own_volumes(), &shared.own_contents(), findings);
         failed.retain(|job, _| jobs.contains(job));
         for job in jobs {
             let is_due = failed.get(&job).is_none_or(|(_, next)| *next <= Instant::now());
@@ -81,26 +88,34 @@ async fn run_jobs(shared: &Shared) {
             batch = volume_changes.batch() => if batch.is_none() { return },
             Some(_) = async { content_changes.as_mut()?.batch().await } => {}
             () = sleep(POLL), if !failed.is_empty() => {}
-            () = until_finding(shared), if has_pool => {}
+            () = until_finding(shared, &at_rest), if expects_pool => {}
         }
     }
 }
 
-async fn until_finding(shared: &Shared) {
+/// Returns true if the cluster has snapshots on this node, whose disk may have been replaced. The kind need not exist.
+async fn has_snapshots(shared: &Shared) -> bool {
+    let own = ListOptions::labels(format!("{NODE}={}", shared.context.node.name));
+    let listed = tokio::time::timeout(POLL, shared.context.client.all::<VolumeSnapshotContent>().list(&own)).await;
+    listed.is_ok_and(|listed| listed.is_ok_and(|list| !list.items.is_empty()))
+}
+
+async fn until_finding(shared: &Shared, at_rest: &Findings) {
     sleep(POLL).await;
-    while inspect(shared).await == Some(Findings::default()) {
+    while inspect(shared, true).await.as_ref() == Some(at_rest) {
         sleep(POLL).await;
     }
 }
 
-/// Returns `None` on a node that has no pool.
-async fn inspect(shared: &Shared) -> Option<Findings> {
+/// Returns `None` on a node that has no pool, and is not expected to have one.
+async fn inspect(shared: &Shared, expects_pool: bool) -> Option<Findings> {
     let images = shared.context.images();
     let inspect = move || {
         // What cannot be read here is reported when a volume is mounted.
-        let [shut_down, converted, trash] =
-            [images.shut_down(), images.converted(), images.trash()].map(Result::unwrap_or_default);
-        (!matches!(images.pool.root(), Ok(None))).then_some(Findings { shut_down, converted, trash })
+        let [shut_down, converted, trash, snapshots] =
+            [images.shut_down(), images.converted(), images.trash(), images.snapshots()].map(Result::unwrap_or_default);
+        let findings = Findings { shut_down, converted, trash, snapshots: Some(snapshots.into_iter().collect()) };
+        (expects_pool || !matches!(images.pool.root(), Ok(None))).then_some(findings)
     };
     blocking_within("the sized volumes", FILE_SYSTEM_TIMEOUT, inspect)
         .await
@@ -120,6 +135,7 @@ async fn execute(shared: &Shared, job: &Job) -> Result<(), BoxError> {
         Job::DropConversion(name) => volumes::drop_conversion(shared, &name).await,
         Job::EmptyTrash(name) => shared.on_disk(&name, |images, name| images.empty_trash(name)).await,
         Job::Snapshot(names) => snapshots::provide(shared, &names).await,
+        Job::CheckSnapshot(name) => snapshots::check(shared, &name).await,
         Job::DeleteSnapshot(name) => snapshots::delete(shared, &name).await,
     }
 }

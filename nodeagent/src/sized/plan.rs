@@ -1,5 +1,6 @@
 //! Decides what is to be done about a node's images and snapshots. Pure.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::PersistentVolume;
@@ -27,6 +28,8 @@ pub enum Job {
     /// Erases the directory that a converted volume had.
     EmptyTrash(String),
     Snapshot(Vec<String>),
+    /// Reports that the data of a snapshot has gone, or has come back.
+    CheckSnapshot(String),
     DeleteSnapshot(String),
 }
 
@@ -41,17 +44,19 @@ impl Job {
             | Job::DropConversion(name) => vec![("volume", name)],
             Job::EmptyTrash(name) => vec![("trash", name)],
             Job::Snapshot(names) => names.into_iter().map(|name| ("snapshot", name)).collect(),
-            Job::DeleteSnapshot(name) => vec![("snapshot", name)],
+            Job::CheckSnapshot(name) | Job::DeleteSnapshot(name) => vec![("snapshot", name)],
         }
     }
 }
 
-/// The names of the volumes that need work by what is on the disk.
+/// What is on the disk: the names of the volumes that need work, and the snapshots.
 #[derive(Default, PartialEq)]
 pub struct Findings {
     pub shut_down: Vec<String>,
     pub converted: Vec<String>,
     pub trash: Vec<String>,
+    /// The IDs of the snapshots that can be read. It is `None` if the disk does not respond.
+    pub snapshots: Option<HashSet<String>>,
 }
 
 pub fn jobs(
@@ -62,7 +67,9 @@ pub fn jobs(
     let mut jobs = Vec::from_iter(findings.shut_down.into_iter().map(Job::Recover));
     jobs.extend(findings.trash.into_iter().map(Job::EmptyTrash));
     jobs.extend(volumes.iter().filter_map(|volume| of_volume(volume, &findings.converted)));
-    jobs.extend(contents.iter().filter_map(|content| of_content(content, contents, volumes)));
+    jobs.extend(
+        contents.iter().filter_map(|content| of_content(content, contents, volumes, findings.snapshots.as_ref())),
+    );
     jobs
 }
 
@@ -91,7 +98,7 @@ pub fn is_to_be_copied(name: &str, volumes: &[Arc<PersistentVolume>], contents: 
     };
     let is_pending = |it: &Arc<VolumeSnapshotContent>| {
         let is_scheduled = it.metadata.labels.as_ref().is_some_and(|labels| labels.contains_key(SCHEDULED));
-        it.spec.source.volume_handle.as_deref() == Some(name) && it.status.ready_to_use != Some(true) && !is_scheduled
+        it.spec.source.volume_handle.as_deref() == Some(name) && !was_taken(it) && !is_scheduled
     };
     volumes.iter().any(is_clone) || contents.iter().any(is_pending)
 }
@@ -113,10 +120,16 @@ fn needed_snapshot(volume: &PersistentVolume) -> Option<String> {
     }
 }
 
+/// Returns true if the snapshot has been reported as ready at some time.
+pub fn was_taken(content: &VolumeSnapshotContent) -> bool {
+    content.status.snapshot_handle.is_some()
+}
+
 fn of_content(
     content: &VolumeSnapshotContent,
     all: &[Arc<VolumeSnapshotContent>],
     volumes: &[Arc<PersistentVolume>],
+    on_disk: Option<&HashSet<String>>,
 ) -> Option<Job> {
     let (metadata, name) = (&content.metadata, content.metadata.name.clone()?);
     if metadata.deletion_timestamp.is_some() {
@@ -124,8 +137,9 @@ fn of_content(
         return (!is_needed && metadata.finalizers.iter().flatten().any(|it| it == FINALIZER))
             .then_some(Job::DeleteSnapshot(name));
     }
-    if content.status.ready_to_use == Some(true) {
-        return None;
+    if was_taken(content) {
+        return (content.status.ready_to_use != Some(on_disk?.contains(content.id()?)))
+            .then_some(Job::CheckSnapshot(name));
     }
     let others =
         metadata.annotations.as_ref().and_then(|all| all.get(TOGETHER)).into_iter().flat_map(|list| list.split(','));
@@ -172,6 +186,18 @@ mod tests {
         let deleted = from_value(json!({"metadata": {"name": "a"}, "spec": {"deletionPolicy": "Delete"}})).unwrap();
         let other = from_value(json!({"spec": {"source": {"snapshotHandle": "node/a"}}})).unwrap();
         assert_eq!([data_to_erase(&deleted, &[]), data_to_erase(&deleted, &[other])], [Some("a"), None]);
+    }
+
+    #[test]
+    fn a_snapshot_is_ready_while_its_data_is_there_and_is_never_taken_again() {
+        for (is_ready, is_there) in [(true, true), (true, false), (false, true), (false, false)] {
+            let content =
+                json!({"metadata": {"name": "a"}, "status": {"snapshotHandle": "node/a", "readyToUse": is_ready}});
+            let findings =
+                Findings { snapshots: Some(HashSet::from_iter(is_there.then(|| "a".into()))), ..Findings::default() };
+            let expected = Vec::from_iter((is_ready != is_there).then(|| Job::CheckSnapshot("a".into())));
+            assert_eq!(jobs(&[], &[from_value(content).unwrap()], findings), expected);
+        }
     }
 
     #[test]

@@ -21,7 +21,7 @@ pub struct Shared {
     pub nodes: Informer<Node>,
     /// The volumes of this node.
     pub volumes: Informer<PersistentVolume>,
-    /// The snapshots of this node. They are watched from the time that it has a pool.
+    /// The snapshots of this node. They are watched from the time that it has a pool, or is found to have lost one.
     pub contents: OnceLock<Informer<VolumeSnapshotContent>>,
     pub thresholds: Thresholds,
 }

@@ -13,13 +13,15 @@ use keelson_objects::storage::snapshots::{FINALIZER, handle};
 use keelson_process::BoxError;
 use nodeagent_volumes::sized::Slot;
 use nodeagent_volumes::sized::snapshots::{ARGUMENT, Facts, Order, Reply, facts};
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 
 use super::shared::Shared;
 use super::{plan, set_aside};
 use crate::backups::start_copier;
 use crate::copiers::STALL_TIMEOUT;
+
+const MISSING: &str = "the snapshot's data is not on its node";
 
 /// Bounds the copier processes. Schedules make many snapshots due at once.
 static COPIERS: Semaphore = Semaphore::const_new(4);
@@ -52,7 +54,7 @@ pub async fn provide(shared: &Shared, names: &[String]) -> Result<(), BoxError> 
         contents.push(api.get(name).await?);
     }
     let found = find_or_take(shared, &contents).await;
-    for (index, content) in contents.iter().enumerate().filter(|(_, content)| !is_ready(content)) {
+    for (index, content) in contents.iter().enumerate().filter(|(_, content)| !plan::was_taken(content)) {
         let status = match found.as_ref().map(|all| &all[index]) {
             Ok(Facts { time, capacity }) => json!({
                 "snapshotHandle": content.id().map(|id| handle(&shared.context.node.name, id)),
@@ -61,21 +63,33 @@ pub async fn provide(shared: &Shared, names: &[String]) -> Result<(), BoxError> 
                 "readyToUse": true,
                 "error": null,
             }),
-            Err(error) => {
-                json!({"readyToUse": false, "error": {"message": error.to_string(), "time": Time(Timestamp::now())}})
-            }
+            Err(error) => unready(&error.to_string()),
         };
         api.patch_status(&names[index], &Patch::Merge(json!({"status": status}))).await?;
     }
     found.map(drop)
 }
 
-fn is_ready(content: &VolumeSnapshotContent) -> bool {
-    content.status.ready_to_use == Some(true)
+fn unready(message: &str) -> Value {
+    json!({"readyToUse": false, "error": {"message": message, "time": Time(Timestamp::now())}})
+}
+
+/// Makes the status of a snapshot that was taken say whether its data is still there.
+pub async fn check(shared: &Shared, name: &str) -> Result<(), BoxError> {
+    // The controller calls the snapshots of a deleted Node unready.
+    shared.nodes.get("", &shared.context.node.name).ok_or("the node is not registered")?;
+    let api = shared.context.client.all::<VolumeSnapshotContent>();
+    let content = api.get(name).await?;
+    let status = match shared.on_disk("", |images, _| images.snapshots()).await {
+        Ok(ids) if ids.iter().any(|id| content.id() == Some(id)) => json!({"readyToUse": true, "error": null}),
+        Ok(_) => unready(MISSING),
+        Err(error) => unready(&format!("the pool of the snapshot's node cannot be read: {error}")),
+    };
+    api.patch_status(name, &Patch::Merge(json!({"status": status}))).await?;
+    Ok(())
 }
 
 async fn find_or_take(shared: &Shared, contents: &[VolumeSnapshotContent]) -> Result<Vec<Facts>, BoxError> {
-    const MISSING: &str = "the snapshot's data is not on its node";
     for content in contents {
         set_aside::if_ordered(shared, content).await?;
     }
@@ -98,7 +112,7 @@ async fn find_or_take(shared: &Shared, contents: &[VolumeSnapshotContent]) -> Re
                 .volume_handle
                 .as_deref()
                 .zip(content.id())
-                .filter(|_| !is_ready(content))
+                .filter(|_| !plan::was_taken(content))
                 .ok_or(MISSING)?,
         );
     }

@@ -13,6 +13,7 @@ use keelson_objects::storage::directories::{FINALIZER, NODE, PROVISIONER};
 use keelson_objects::storage::moves::State;
 use keelson_objects::storage::{PROVISIONED_BY, VOLUME_PROTECTION, sized};
 use nodeagent_volumes::moves::{Departure, Transit};
+use nodeagent_volumes::record;
 use nodeagent_volumes::sized::{Images, Pool, Slot};
 use nodeagent_volumes::standby::Copies;
 
@@ -115,7 +116,8 @@ impl Directories {
         // The directory gets its mode under a temporary name. No volume's name begins with a dot.
         let fresh = folder.join(".new");
         let created = Volatile.remove(&fresh).and_then(|()| Durable.create_directory(&fresh, MODE));
-        created.and_then(|()| Durable.rename(&fresh, &path)).map_err(Failure::at("make", &path))
+        let recorded = created.and_then(|()| record::begin(&fresh));
+        recorded.and_then(|()| Durable.rename(&fresh, &path)).map_err(Failure::at("make", &path))
     }
 
     /// Activates the copy that a move or a failover has chosen. Returns where the volume has gone, if a later one has taken it away.

@@ -55,7 +55,8 @@ fn run(job: Job, images: &Images, link: &Arc<Link>, agent: &UnixStream) -> io::R
     Ok(match job {
         Job::Prepare { key, password } => json!(repository::prepare(link, &key, &password)?),
         Job::BackUp { volumes, max_pause } => json!(backup::back_up(link, agent, images, &volumes, max_pause)?),
-        Job::Has { name } => json!(folder.join(&name).try_exists()? || images.has_volume(&name)?),
+        Job::Has { name, inspect: Some(fill) } => json!(restore::inspect(images, &name, fill)?),
+        Job::Has { name, inspect: None } => json!(folder.join(&name).try_exists()? || images.has_volume(&name)?),
         Job::MovedTo { name, uid, generation } => {
             let mut departure = None;
             for transit in moves::Transit::all(&images.pool)? {
@@ -63,17 +64,20 @@ fn run(job: Job, images: &Images, link: &Arc<Link>, agent: &UnixStream) -> io::R
             }
             json!(departure.map(|found| found.to))
         }
-        Job::Restore { key, snapshot, path, name, image } => {
+        Job::Restore { key, snapshot, path, name, image, options } => {
             let open = || Snapshot::open(link, &key, &snapshot);
-            let is_new = yielding(|| match image {
-                Some(shape) => restore::restore_image(open, images, &name, shape),
-                None => restore::restore(open, &path, folder, &name),
+            let restore = restore::Restore { images, name: &name, options: options.clone().unwrap_or_default() };
+            let restored = yielding(|| match image {
+                Some(shape) => restore.image(open, shape),
+                None => restore.files(open, &path),
             })?;
             // There is no agent when files are extracted on a server.
             let _ = ask::<()>(agent, &Request::Restored);
-            json!(is_new)
+            if options.is_some() { json!(restored) } else { json!(restored.is_new) }
         }
-        Job::Verify { key, snapshot } => json!(yielding(|| Snapshot::open(link, &key, &snapshot)?.verify())?),
+        Job::Verify { key, snapshot, path } => {
+            json!(yielding(|| repository::survey(|| Snapshot::open(link, &key, &snapshot), &path))?)
+        }
         Job::Prune { key, kept_tags, may_repack } => {
             json!(yielding(|| repository::prune(link, &key, &kept_tags, may_repack))?)
         }

@@ -10,7 +10,7 @@ use nix::sys::stat::{Mode, SFlag, UtimensatFlags, mknod, utimensat};
 use nix::sys::time::TimeSpec;
 use rustic_core::repofile::{Node, NodeType};
 
-use crate::modes;
+use crate::{modes, record};
 
 /// Creates a file that is neither a directory nor a regular one.
 pub fn create_special(path: &Path, node: &Node) -> io::Result<()> {
@@ -30,7 +30,10 @@ pub fn create_special(path: &Path, node: &Node) -> io::Result<()> {
 pub fn set_metadata(path: &Path, node: &Node) -> io::Result<()> {
     std::os::unix::fs::lchown(path, node.meta.uid, node.meta.gid)?;
     for attribute in &node.meta.extended_attributes {
-        xattr::set(path, &attribute.name, attribute.value.as_deref().unwrap_or_default())?;
+        match xattr::set(path, &attribute.name, attribute.value.as_deref().unwrap_or_default()) {
+            Err(error) if attribute.name == record::ATTRIBUTE && record::is_unwritable(&error) => {}
+            outcome => outcome?,
+        }
     }
     if !node.is_symlink() {
         fs::set_permissions(path, Permissions::from_mode(modes::from_go(node.meta.mode.unwrap_or_default())))?;

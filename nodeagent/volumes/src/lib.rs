@@ -16,6 +16,7 @@ pub mod kernel;
 mod link;
 mod modes;
 pub mod moves;
+pub mod record;
 mod repository;
 mod restore;
 pub mod sized;

@@ -8,18 +8,23 @@ use std::process::Command;
 use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
-use keelson_copier::{Consistency, Copied, File, Job, Key, Kind, Message, Request, Source, frame};
+use keelson_copier::{
+    Consistency, Copied, File, Job, Key, Kind, Lineage, Message, Request, RestoreOptions, Restored, Source, Survey,
+    frame,
+};
+use keelson_objects::storage::sized::{Mode, Shape};
 use serde_json::{Value, json};
 
+use crate::sized::tests::{BLOCK, Node};
 use crate::sized::{Images, Pool};
 use crate::untrusted::{Handle, Mounts, walk};
-use crate::{agent, copier};
+use crate::{agent, copier, record};
 
-/// All that a restore promises to keep, but for holes.
+/// All that a restore promises to keep, but for holes. The copy's own record is in the namespace `trusted`.
 const FACTS: &str = "find . ! -type d -printf '%p %y %m %U:%G %n %T@ %s %l\\n' -o -printf '%p %m %U:%G %T@\\n' | sort; \
-    find . -print0 | sort -z | xargs -0 getfattr -hdm-; find . -type f -exec cksum {} + | sort";
+    find . -print0 | sort -z | xargs -0 getfattr -hdm \"^[^t]\"; find . -type f -exec cksum {} + | sort";
 
-/// A folder with the volume `v`, and its repository `r`.
+/// A folder with the volume `v`, and its repository `r`. A script `hook` there is the pre hook.
 struct Folder(tempfile::TempDir);
 
 fn key() -> Key {
@@ -28,7 +33,11 @@ fn key() -> Key {
 
 impl Folder {
     fn with(script: &str) -> Folder {
-        let folder = Folder(tempfile::tempdir().unwrap());
+        Folder::within(&std::env::temp_dir(), script)
+    }
+
+    fn within(parent: &Path, script: &str) -> Folder {
+        let folder = Folder(tempfile::tempdir_in(parent).unwrap());
         folder.shell(&format!("mkdir -p v r/data r/index r/keys r/snapshots; cd v; {script}"));
         folder
     }
@@ -74,7 +83,7 @@ impl Folder {
             }
             Request::Read(file, range) => {
                 let (whole, range) = (fs::read(self.file(&file)).unwrap(), range.unwrap_or(0..u64::MAX));
-                content = whole[range.start as usize..whole.len().min(range.end as usize)].to_vec();
+                content = whole[whole.len().min(range.start as usize)..whole.len().min(range.end as usize)].to_vec();
             }
             Request::Write(file) => {
                 fs::create_dir_all(self.file(&file).parent().unwrap()).unwrap();
@@ -98,7 +107,9 @@ impl Folder {
             scope.spawn(move || {
                 while let Ok((request, _)) = frame::read(&agent) {
                     let reply = match request {
-                        agent::Request::Begin(_) => json!(false),
+                        agent::Request::Begin(_) => {
+                            json!(self.shell("if [ -e hook ]; then . ./hook; echo; fi") == "\n")
+                        }
                         agent::Request::Pause(_) => json!([]),
                         _ => Value::Null,
                     };
@@ -150,13 +161,37 @@ impl Folder {
         assert_eq!(self.facts("new"), self.facts("v"));
     }
 
-    fn verify(&self, copied: &Copied) -> Result<Value, String> {
-        self.run(Job::Verify { key: key(), snapshot: copied.snapshot.clone() }, |_| true)
+    fn verify(&self, copied: &Copied) -> Survey {
+        let job = Job::Verify { key: key(), snapshot: copied.snapshot.clone(), path: String::new() };
+        serde_json::from_value(self.run(job, |_| true).unwrap()).unwrap()
+    }
+
+    fn restore_with(&self, copied: &Copied, image: Option<Shape>, options: RestoreOptions) -> Result<Restored, String> {
+        self.run(restore_job(copied, image, Some(options)), |_| true)
+            .map(|reply| serde_json::from_value(reply).unwrap())
+    }
+
+    /// Returns a folder on a disk of its own, in a mount namespace of this thread.
+    fn on_disk(file_system: &str, script: &str) -> (Folder, Node) {
+        let node = Node::new(file_system);
+        (Folder::within(node.images.pool.nearest_directory(), script), node)
     }
 }
 
+/// Returns the job as an earlier release sends it.
 fn restore(copied: &Copied) -> Job {
-    Job::Restore { key: key(), snapshot: copied.snapshot.clone(), path: String::new(), name: "new".into(), image: None }
+    restore_job(copied, None, None)
+}
+
+fn restore_job(copied: &Copied, image: Option<Shape>, options: Option<RestoreOptions>) -> Job {
+    Job::Restore {
+        key: key(),
+        snapshot: copied.snapshot.clone(),
+        path: String::new(),
+        name: "new".into(),
+        image,
+        options,
+    }
 }
 
 #[test]
@@ -246,12 +281,15 @@ fn damage_is_found_and_the_next_backup_replaces_a_deleted_pack() {
         let copied = folder.back_up();
         folder.shell(&format!("echo damage | dd of={pack} bs=1 seek=20 conv=notrunc"));
         assert!(
-            folder.verify(&copied).unwrap_err().starts_with(&format!("{} in its repository is damaged", &pack[2..]))
+            folder.verify(&copied).damage.lines()[0].ends_with(&format!("{} in its repository is damaged", &pack[2..]))
         );
         fs::remove_file(folder.path(pack)).unwrap();
         folder.assert_restores(&folder.back_up());
     }
     let copied = folder.back_up();
+    folder.shell("for index in r/index/*; do echo damage 1<>$index; done");
+    folder.assert_restores(&copied);
+    folder.assert_restores(&folder.back_up());
     folder.shell("rm r/index/*");
     folder.assert_restores(&copied);
 }
@@ -268,4 +306,79 @@ fn pruning_frees_what_only_expired_snapshots_have() {
     );
     assert_eq!(folder.shell("restic check -q; find r -size +100k"), "");
     folder.assert_restores(&kept);
+}
+
+#[test]
+fn damage_costs_only_the_files_that_it_touches() {
+    let folder = Folder::with("head -c 1M /dev/urandom >hit; ln hit link; echo 1 >a; echo 2 >z");
+    let copied = folder.back_up();
+    folder.shell("echo damage | dd of=$(ls -S r/data/*/* | head -1) bs=1 seek=5000 conv=notrunc");
+    assert!(folder.run(restore(&copied), |_| true).unwrap_err().contains("--allow-partial"));
+    let options =
+        RestoreOptions { skips_damage: true, lineage: Some(copied.lineage().branch(1)), ..Default::default() };
+    let lines = folder.restore_with(&copied, None, options).unwrap().damage.lines();
+    assert_eq!(Vec::from_iter(lines.iter().flat_map(|line| line.split(':').next())), ["/hit", "/link"]);
+    assert_eq!((folder.verify(&copied).damage.lines(), folder.shell("cat new/*")), (lines, "1\n2\n".to_owned()));
+    assert_eq!(record::read(&folder.path("new")), Some(Lineage::new(1)));
+}
+
+#[test]
+fn damage_in_a_block_volume_costs_one_chunk() {
+    let (folder, _node) = Folder::on_disk("xfs", "head -c 3M /dev/urandom >block");
+    let copied = folder.back_up();
+    folder.shell("echo damage | dd of=$(ls -S r/data/*/* | head -1) bs=1 seek=5000 conv=notrunc");
+    let options = RestoreOptions { skips_damage: true, ..Default::default() };
+    assert_eq!(folder.restore_with(&copied, Some(BLOCK), options).unwrap().damage.count, 1);
+    let differing = "for at in 0 1M 2M; do cmp -s -i $at -n 1M v/block .sized/images/new/block || echo; done";
+    assert_eq!(folder.shell(differing), "\n");
+}
+
+#[test]
+fn a_hook_adds_to_the_pause() {
+    let folder = Folder::with("echo 'echo dump >v/dump' >../hook");
+    folder.run(Job::Prepare { key: key(), password: "word".into() }, |_| true).unwrap();
+    let volumes = vec![Source { name: "v".into(), key: key(), tag: "1".into() }];
+    let mut passes = 0;
+    let copies = folder.run(Job::BackUp { volumes, max_pause: Duration::from_secs(600) }, |request| {
+        // The volume changes during the passes before and after the hook.
+        if matches!(request, Request::Write(file) if file.kind == Kind::Index) && passes < 2 {
+            passes += 1;
+            folder.shell("echo row >>v/table");
+        }
+        true
+    });
+    let copied: Copied = serde_json::from_value(copies.unwrap()[0].take()).unwrap();
+    assert!(copied.is_of_one_instant() && copied.files == 2, "{copied:?}");
+    folder.assert_restores(&copied);
+}
+
+#[test]
+fn content_whose_times_a_power_cut_has_lost_is_read_again() {
+    let (folder, node) = Folder::on_disk("xfs", "echo old >f");
+    folder.back_up();
+    folder.shell("sync -f .; echo new | dd of=v/f conv=notrunc,fdatasync; xfs_io -x -c shutdown .");
+    node.shell("umount disk; mount -o loop file disk");
+    folder.assert_restores(&folder.back_up());
+    assert_eq!(folder.shell("cat new/f"), "new\n");
+}
+
+#[test]
+fn a_restore_sets_a_directory_or_an_image_aside() {
+    let (folder, _node) = Folder::on_disk("xfs", "echo june >f; mkdir ../new; echo january >../new/f");
+    let (copied, image) = (folder.back_up(), Shape { mode: Mode::Filesystem, capacity: 0 });
+    for (shape, aside) in [(Some(image), "f"), (None, "filesystem")] {
+        let restored = folder.restore_with(&copied, shape, RestoreOptions { displaces: true, ..Default::default() });
+        assert!(Path::new(&restored.unwrap().set_aside.concat()).join(aside).exists());
+    }
+    assert_eq!(folder.shell("cat new/f .set-aside/*/f"), "june\njanuary\n");
+}
+
+#[test]
+fn the_size_leaves_out_holes_and_links_and_a_restore_without_room_leaves_nothing() {
+    let (folder, _node) = Folder::on_disk("ext4", "head -c 4M /dev/urandom >f; ln f g; truncate -s 8M holes");
+    let copied = folder.back_up();
+    assert_eq!([copied.size.unwrap(), folder.verify(&copied).size].map(|size| size.bytes >> 20), [16, 4]);
+    folder.shell("fallocate -l $(($(stat -fc '(%a - %b / 20) * %S' .) - 2000000)) filler");
+    assert!(folder.run(restore(&copied), |_| true).unwrap_err().contains("nearly full"));
+    assert_eq!(folder.shell("ls -A .restoring"), "");
 }

@@ -10,6 +10,8 @@
 #![forbid(unsafe_code)]
 
 pub mod frame;
+mod lineage;
+mod restores;
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -19,12 +21,17 @@ use jiff::Timestamp;
 use keelson_objects::storage::sized::Shape;
 use serde::{Deserialize, Serialize};
 
+pub use lineage::{Lineage, Verdict};
+pub use restores::{Damage, Fill, Inspection, Reply, RestoreOptions, Restored, Size, Survey};
+
 /// The first argument of `nodeagent` that makes it a copier. The second is the folder that has the volumes.
 pub const ARGUMENT: &str = "copy-volumes";
 /// The one directory at the top of a snapshot. It carries the owner and the mode of the volume itself.
 pub const TOP: &str = "volume";
 /// The directory in the folder that has what is not wholly restored yet.
 pub const UNFINISHED: &str = ".restoring";
+/// The directory, in the folder and in the pool of images, that has the copies which restores have displaced.
+pub const SET_ASIDE: &str = ".set-aside";
 
 /// The 64 bytes of a repository's master key, in hex.
 #[derive(Clone, Serialize, Deserialize)]
@@ -36,15 +43,22 @@ pub enum Job {
     Prepare { key: Key, password: String },
     /// Copies volumes as of one instant, each into the repository of its position. Returns a [`Copied`] for each.
     BackUp { volumes: Vec<Source>, max_pause: Duration },
-    /// Returns whether the folder has this volume.
-    Has { name: String },
+    /// Returns whether the folder has this volume, or with `inspect` an [`Inspection`].
+    Has { name: String, inspect: Option<Fill> },
     /// Returns the node to which a volume has moved since it had this generation, if it has.
     MovedTo { name: String, uid: String, generation: u64 },
-    /// Makes `path` of a snapshot appear whole as `name` in the folder. Returns false if that name exists already. With `image`,
-    /// it becomes a volume of the class `sized`.
-    Restore { key: Key, snapshot: String, path: String, name: String, image: Option<Shape> },
-    /// Reads all that a restore would read. Returns nothing.
-    Verify { key: Key, snapshot: String },
+    /// Makes `path` of a snapshot appear whole as `name` in the folder. With `image`, it becomes a volume of the class `sized`.
+    /// Returns [`Restored`], or without `options` only whether it is new.
+    Restore {
+        key: Key,
+        snapshot: String,
+        path: String,
+        name: String,
+        image: Option<Shape>,
+        options: Option<RestoreOptions>,
+    },
+    /// Reads all that a restore of `path` would read. Returns a [`Survey`].
+    Verify { key: Key, snapshot: String, path: String },
     /// Deletes the snapshots that have none of these tags, and their data. Returns how many remain.
     Prune { key: Key, kept_tags: BTreeSet<String>, may_repack: bool },
 }
@@ -69,6 +83,19 @@ pub struct Copied {
     pub added_bytes: u64,
     /// What makes the backup partial, such as files that could not be read.
     pub flaws: Vec<String>,
+    /// The most room that the restored files take. Holes and hard links make it less. Earlier releases did not record it.
+    pub size: Option<Size>,
+    pub lineage: Option<Lineage>,
+}
+
+impl Copied {
+    pub fn lineage(&self) -> Lineage {
+        self.lineage.clone().unwrap_or_else(|| Lineage::unrecorded(self.time))
+    }
+
+    pub fn is_of_one_instant(&self) -> bool {
+        matches!(self.consistency, Consistency::Unchanged | Consistency::Paused { .. })
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]

@@ -160,8 +160,9 @@ pub(crate) fn postgres() -> Result<Image> {
     let home = installed.filter(|home| home.join("bin/initdb").exists()).max().ok_or("PostgreSQL is not installed")?;
     let (home, mut root) = (home.to_string_lossy(), Root::new());
     root.busybox()?;
-    let tools = ["postgres", "initdb", "psql", "pg_isready", "pgbench", "pg_amcheck", "pg_basebackup"]
-        .map(|name| format!("{home}/bin/{name}"));
+    let tools =
+        ["postgres", "initdb", "psql", "pg_isready", "pgbench", "pg_amcheck", "pg_basebackup", "pg_dump", "pg_dumpall"]
+            .map(|name| format!("{home}/bin/{name}"));
     for path in tools
         .into_iter()
         .chain(["plpgsql", "dict_snowball", "amcheck", "libpqwalreceiver"].map(|name| format!("{home}/lib/{name}.so")))

@@ -16,7 +16,7 @@ pub const UPSTREAM_FINALIZER: &str = "snapshot.storage.kubernetes.io/volumesnaps
 pub fn plan(view: &View) -> Vec<Write> {
     let next_write = |content: &VolumeSnapshotContent| match content.metadata.deletion_timestamp {
         Some(_) => finalize(view, content),
-        None => assign(view, content).or_else(|| unschedule(view, content)),
+        None => assign(view, content).or_else(|| unschedule(view, content)).or_else(|| report_lost_node(view, content)),
     };
     view.contents.values().filter_map(|content| next_write(content)).collect()
 }
@@ -27,6 +27,16 @@ fn finalize(view: &View, content: &VolumeSnapshotContent) -> Option<Write> {
     let next = [FINALIZER, UPSTREAM_FINALIZER].into_iter().find(|finalizer| has_finalizer(metadata, finalizer))?;
     (next != FINALIZER || !has_agent)
         .then(|| Write::patch(content, json!({"metadata": {"finalizers": finalizers(metadata, next, false)}})))
+}
+
+/// No agent is left to say that the data is gone. If the node joins again with it, its agent makes the content ready.
+fn report_lost_node(view: &View, content: &VolumeSnapshotContent) -> Option<Write> {
+    let node = meta::label(&content.metadata, NODE)?;
+    (content.status.ready_to_use == Some(true) && !view.nodes.contains_key(node)).then(|| {
+        let error =
+            json!({"message": format!("its data was on the node {node}, which is gone"), "time": meta::time(view.now)});
+        Write::new(content, Verb::Status(json!({"readyToUse": false, "error": error})))
+    })
 }
 
 fn assign(view: &View, content: &VolumeSnapshotContent) -> Option<Write> {

@@ -87,13 +87,16 @@ pub fn plan(view: &View, taken: &BTreeSet<String>) -> Plan {
         });
         let Some(schedule) = schedule else { continue };
         let own = kept.iter().copied().filter(|snapshot| is_of(view, snapshot, claim));
-        let (mut ready, unready): (Vec<_>, Vec<_>) = own.partition(|it| it.status.ready_to_use == Some(true));
+        let is_ready = |snapshot: &VolumeSnapshot| snapshot.status.ready_to_use == Some(true);
+        // One whose data is missing stays until newer ones replace it, since its disk may come back.
+        let (mut made, unready): (Vec<_>, Vec<_>) =
+            own.partition(|it| is_ready(it) || it.status.creation_time.is_some());
         // A snapshot from the future was taken before the clock was set back, and so is older than the others.
-        ready.sort_by_key(|snapshot| {
+        made.sort_by_key(|snapshot| {
             let created = meta::created(&snapshot.metadata).as_second();
-            (created <= view.now.as_second() + CLOCK_SKEW_SECONDS, created)
+            (is_ready(snapshot), created <= view.now.as_second() + CLOCK_SKEW_SECONDS, created)
         });
-        expired.extend(ready.into_iter().rev().skip(schedule.keep));
+        expired.extend(made.into_iter().rev().skip(schedule.keep));
         let (name, left) = schedule.slot(&claim.metadata, view.now);
         plan.again = Some(plan.again.unwrap_or(MAX_TIMER).min(left));
         if taken.contains(&name) || view.snapshots.contains_key(&name) {

@@ -58,7 +58,7 @@ fn settle(cluster: &mut Cluster) -> Vec<String> {
 fn take(cluster: &mut Cluster) -> Vec<String> {
     settle(cluster);
     for name in view(cluster).contents.keys() {
-        cluster.patch(name, json!({"status": {"readyToUse": true, "restoreSize": 1 << 30, "snapshotHandle": "a/id"}}));
+        cluster.patch(name, json!({"status": {"readyToUse": true, "restoreSize": 1 << 30, "snapshotHandle": "a/id", "creationTime": 1}}));
     }
     settle(cluster)
 }
@@ -184,4 +184,16 @@ fn an_invalid_schedule_gets_a_warning() {
         assert!(settle(&mut cluster).is_empty());
         assert_eq!(cluster.events, ["InvalidSnapshotSchedule"]);
     }
+}
+
+#[test]
+fn a_snapshot_on_a_deleted_node_is_not_ready_and_a_schedule_keeps_it() {
+    let mut cluster = cluster();
+    cluster.annotate("data", json!({EVERY: "1m"}));
+    let name = take(&mut cluster).remove(0);
+    cluster.delete("a");
+    settle(&mut cluster);
+    cluster.second += 60;
+    assert!(settle(&mut cluster).contains(&name));
+    assert_eq!(cluster.get(&name)["status"]["readyToUse"], false);
 }

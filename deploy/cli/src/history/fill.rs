@@ -11,6 +11,10 @@ use super::revive::{self, Fate};
 use crate::error::Result;
 use crate::remote::{self, Remote};
 
+/// The type of the Secrets in which Helm keeps a release's manifests, with their namespace.
+const HELM_RELEASE: &str = "helm.sh/release.v1";
+const HELM_NAMESPACE: &str = "meta.helm.sh/release-namespace";
+
 /// The objects were in `original`, and go into `namespace`, which exists. Claims keep the volumes that they name.
 pub async fn fill_namespace(
     common: &remote::Options,
@@ -38,6 +42,9 @@ pub async fn fill_namespace(
             Fate::Restored if original != namespace && routes_traffic(&named) => {
                 ("skipped", "a copy must not get the original's requests")
             }
+            Fate::Restored if original != namespace && object["type"] == HELM_RELEASE => {
+                ("skipped", "by it, Helm would change the original; `helm upgrade --install` adopts the copy")
+            }
             Fate::Restored => {
                 meta::remove_annotation(&mut object, UNDELETED_FROM);
                 if original != namespace {
@@ -60,6 +67,9 @@ fn routes_traffic(named: &Named) -> bool {
 /// Moves an object into its new namespace, without the addresses and the accounts of the original.
 fn as_copy(named: &Named, original: &str, object: &mut Value) {
     meta::set_text(object, "namespace", &named.namespace);
+    if meta::annotation(object, HELM_NAMESPACE) == Some(original) {
+        object["metadata"]["annotations"][HELM_NAMESPACE] = named.namespace.as_str().into();
+    }
     if named.is("", "services") {
         revive::without_allocations(object);
         revive::remove(object, "/spec", &["externalIPs", "loadBalancerIP"]);

@@ -1,6 +1,7 @@
 //! `keelson backup` and `keelson restore`: all that makes a cluster the same cluster, in one file.
 
 mod fit;
+mod list;
 mod newest;
 mod parts;
 mod put_back;
@@ -37,14 +38,16 @@ const VERIFY: &str = "verify";
 const STALE: &str = "it was taken without a quorum, and may lack acknowledged writes";
 
 #[derive(Args)]
-#[command(override_usage = "keelson backup [OPTIONS] [LOCATION]\n       keelson backup verify [OPTIONS] <LOCATION>")]
+#[command(
+    override_usage = "keelson backup [OPTIONS] [LOCATION]\n       keelson backup <verify|list> [OPTIONS] <LOCATION>"
+)]
 pub struct Options {
     /// A file or s3://BUCKET/KEY; with --every a directory or s3://BUCKET/PREFIX. Without it, automatic backups are shown. After
-    /// `verify`, a backup to open and check whole
+    /// `verify`, a backup to open and check whole; after `list`, a directory or prefix. Neither needs a cluster
     #[arg(value_name = "LOCATION")]
     target: Option<String>,
 
-    /// What follows `verify`. A subcommand would take that word from those who call their backup so.
+    /// What follows `verify` or `list`. A subcommand would take that word from those who call their backup so.
     #[arg(hide = true, value_name = "BACKUP", conflicts_with_all = ["every", "allow_stale"])]
     verified: Option<String>,
 
@@ -141,6 +144,7 @@ fn size(text: &str) -> Result<u64, String> {
 pub async fn backup(layout: &Layout, options: Options) -> Result<()> {
     match (options.target.as_deref(), &options.verified) {
         (Some(VERIFY), Some(location)) => return check(layout, location, &options).await,
+        (Some("list"), Some(location)) => return list::list(layout, location, &options.access).await,
         (_, Some(second)) => return Err(Error::new(format!("unexpected argument {second}")).hint("name one location")),
         (Some(VERIFY), None) if options.every.is_none() => {
             let both =
@@ -234,7 +238,7 @@ async fn save(layout: &Layout, target: &str, options: &Options, passphrase: Opti
 }
 
 async fn check(layout: &Layout, location: &str, options: &Options) -> Result<()> {
-    let source = Source::find(location, &options.access, None).await?;
+    let source = Source::of_file(location, &options.access)?;
     if let Some(directory) = options.extract.as_ref().filter(|directory| directory.exists()) {
         return Err(Error::new(format!("{} exists already", directory.display())).hint("name a new directory"));
     }
@@ -246,7 +250,7 @@ async fn check(layout: &Layout, location: &str, options: &Options) -> Result<()>
         relocate::copy_contents(&workspace.path(), directory)?;
         output::lines([format!("Extracted: {}, with the cluster's keys; delete it afterwards", directory.display())])?;
     }
-    parts::verify(&source.shelf, &Contents::of_unpacked(&workspace.path())?).await?;
+    parts::verify(layout, &source.shelf, &Contents::of_unpacked(&workspace.path())?).await?;
     if verified.may_be_stale {
         return Err(Error::new(format!("{location} is whole, but it may be stale: {STALE}"))
             .hint("it can be restored, if there is no better one"));

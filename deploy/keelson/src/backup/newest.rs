@@ -6,9 +6,10 @@ use std::time::Duration;
 use jiff::Timestamp;
 use keelson_cli::{Error, Result, in_time};
 use keelson_formats::terminal::quoted;
+use keelson_supervisor::backup::catalog::Catalog;
 use keelson_supervisor::backup::{Schedule, Shelf, local, schedule, verify};
 use keelson_supervisor::cluster::Layout;
-use keelson_supervisor::files;
+use keelson_supervisor::{files, incarnation};
 
 use crate::upgrade;
 
@@ -92,7 +93,10 @@ async fn scheduled(layout: &Layout, failures: &mut Vec<String>) -> Option<Good> 
     let note = if notes.is_empty() { String::new() } else { format!("  # {} (see backups.json)", notes.join("; ")) };
     let names = in_time("list the backups", LIST_TIMEOUT, schedule.taken(layout)).await;
     let names = names.inspect_err(|error| failures.push(error.to_string())).ok()?;
-    for name in names.iter().rev().take(MAX_TRIED) {
+    let (catalog, own) = (Catalog::load(layout, &schedule.shelf), incarnation::cluster_id(layout).ok());
+    let may_be_own =
+        |name: &&String| catalog.summary(name).zip(own.as_ref()).is_none_or(|(it, own)| it.cluster == *own);
+    for name in names.iter().rev().filter(may_be_own).take(MAX_TRIED) {
         let checked =
             verified(layout, &schedule.shelf, name, schedule.passphrase.as_deref(), flags.clone(), &note, failures);
         if let Some(good) = tokio::time::timeout(DOWNLOAD_TIMEOUT, checked).await.ok()? {

@@ -87,7 +87,10 @@ fn awaited_volumes(layout: &Layout) -> PathBuf {
 /// `up` starts the cluster.
 pub async fn restore(layout: &Layout, options: &RestoreOptions, up: impl Future<Output = Result<()>>) -> Result<()> {
     machine::need_root()?;
-    let source = Source::find(&options.target, &options.access, options.at.as_deref()).await?;
+    let source = match &options.at {
+        Some(at) => Source::at(layout, &options.target, &options.access, at).await?,
+        None => Source::of_file(&options.target, &options.access)?,
+    };
     if options.parts.names_a_part() {
         return parts::restore(layout, &source, &options.parts, false).await;
     }

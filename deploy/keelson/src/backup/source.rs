@@ -9,7 +9,7 @@ use keelson_cli::history::when;
 use keelson_cli::{Error, Result, say};
 use keelson_supervisor::backup::retention::{Extent, Name, PREFIX};
 use keelson_supervisor::backup::workspace::Workspace;
-use keelson_supervisor::backup::{Shelf, s3, verify};
+use keelson_supervisor::backup::{Shelf, catalog, s3, verify};
 use keelson_supervisor::cluster::Layout;
 use keelson_supervisor::files;
 
@@ -40,12 +40,13 @@ pub struct Source {
 }
 
 impl Source {
-    /// With a time, `location` is where scheduled backups lie, and the last one until then is meant.
-    pub async fn find(location: &str, access: &Access, at: Option<&str>) -> Result<Source> {
-        let Some(at) = at else {
-            let (shelf, name) = Shelf::of_file(location, &access.s3)?;
-            return Ok(Source { shelf, name: name.to_owned(), passphrase: access.passphrase()? });
-        };
+    pub fn of_file(location: &str, access: &Access) -> Result<Source> {
+        let (shelf, name) = Shelf::of_file(location, &access.s3)?;
+        Ok(Source { shelf, name: name.to_owned(), passphrase: access.passphrase()? })
+    }
+
+    /// Finds the last of the scheduled backups in `location` until this time.
+    pub async fn at(layout: &Layout, location: &str, access: &Access, at: &str) -> Result<Source> {
         let (shelf, until) = (Shelf::new(location, &access.s3)?, moment(at, &Zoned::now())?);
         let named = shelf.names(PREFIX).await?.into_iter().filter_map(|name| Some((Name::parse(&name)?, name)));
         let mut backups = Vec::from_iter(named.filter(|(parsed, _)| parsed.time <= until));
@@ -54,12 +55,25 @@ impl Source {
             Error::new(format!("{shelf} has no scheduled backup from before {until:.0}"))
                 .hint("name a later time, or one file without --at")
         })?;
+        let passphrase = access.passphrase()?;
+        let cluster_of = async |name: &str| {
+            let opened = verify::open(layout, &shelf, name, passphrase.as_deref()).await.ok()?;
+            Some(catalog::summary_of(&opened.path()).ok()?.cluster)
+        };
+        // After a disaster, the newest one may be of an empty cluster with the same schedule.
+        let (_, oldest) = &backups[0];
+        if *oldest != name
+            && cluster_of(oldest).await.zip(cluster_of(&name).await).is_some_and(|(one, other)| one != other)
+        {
+            return Err(Error::new(format!("{shelf} has backups of more than one cluster"))
+                .hint("name one file without --at; `keelson backup list LOCATION` shows whose each one is"));
+        }
         say!("Using {}.", shelf.location(&name));
         let whole = backups.iter().rfind(|(parsed, _)| parsed.extent == Extent::Volumes);
         if let Some((_, whole)) = whole.filter(|(_, whole)| *whole != name) {
             say!("The last one before it with all volumes is {}.", shelf.location(whole));
         }
-        Ok(Source { shelf, name, passphrase: access.passphrase()? })
+        Ok(Source { shelf, name, passphrase })
     }
 
     pub fn location(&self) -> String {

@@ -6,6 +6,7 @@ pub mod disks;
 mod paths;
 mod pods;
 mod sized;
+mod volumes;
 
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::Path;
@@ -40,6 +41,7 @@ pub async fn doctor(layout: &Layout, binaries: &Path) -> Result<()> {
     all.extend(machine::find("runc").map(|binary| ("runc", runc(&binary))));
     let nodes = cluster.as_ref().map(Cluster::node_names).unwrap_or_default();
     all.push(("sized volumes", sized::check(layout, &nodes)));
+    all.extend(volumes::check(layout, &nodes).into_iter().map(|outcome| ("volumes", outcome)));
     all.push(("address ranges", ranges(cluster.as_ref())));
     all.extend(cluster.iter().filter(|cluster| cluster.ranges.has(Family::V6)).map(|cluster| ("IPv6", ipv6(cluster))));
     all.extend(cluster.iter().map(|cluster| ("pod network", pod_network(cluster, Path::new(CNI_CONFIGURATIONS)))));

@@ -146,7 +146,7 @@ pub async fn status(layout: &Layout, format: Format) -> Result<()> {
     status.nodes = nodes.into_iter().flatten().map(summary).collect();
     status.problems.extend(images::problems(layout, &cluster, nodes.into_iter().flatten()));
     status.notes.extend(nodes.into_iter().flatten().filter_map(disk_pressure));
-    status.notes.extend(crate::volume::standbys::notes(layout, nodes).await);
+    status.notes.extend(crate::volume::status::notes(layout, nodes).await);
     status.problems.extend(integrity::problems(layout, &cluster));
     if supervisor_running {
         status.problems.extend(pod_traffic::problems(&cluster));

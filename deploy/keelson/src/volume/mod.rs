@@ -6,11 +6,11 @@ mod failover;
 mod move_claim;
 pub mod moves;
 mod operation;
-mod requests;
+pub mod requests;
 mod rollback;
 pub mod room;
 pub mod snapshot;
-pub mod standbys;
+pub mod status;
 
 use clap::Subcommand;
 use keelson_cli::Result;

@@ -26,6 +26,7 @@ pub const ELSEWHERE: &str = "files";
 pub const FORMAT: u32 = 2;
 /// The first entry.
 const INDEX: &str = "backup.json";
+const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 const MAX_INDEX_BYTES: u64 = 16 << 20;
 
 /// What a backup says of itself.
@@ -84,6 +85,11 @@ pub fn pack(index: &Index, entries: &[Entry], snapshot: &Path, file: &Path) -> i
     draft.commit()
 }
 
+/// Returns true if a backup's file can have these first bytes.
+pub fn may_begin_with(bytes: &[u8]) -> bool {
+    bytes.starts_with(seal::MAGIC) || bytes.starts_with(&GZIP_MAGIC)
+}
+
 /// Makes `directory` the root of the backup's configuration, with [`SNAPSHOT`] in it.
 pub fn unpack(file: &Path, directory: &Path, passphrase: Option<&str>) -> io::Result<()> {
     let beginning = retried(|| {
@@ -107,7 +113,7 @@ pub fn unpack(file: &Path, directory: &Path, passphrase: Option<&str>) -> io::Re
         (true, None) => return Err(io::Error::other("it is encrypted: give --passphrase-file")),
         // Who could replace an encrypted backup by one of their own would otherwise go unnoticed.
         (false, Some(_)) => return Err(io::Error::other("it is not encrypted, though a passphrase is given")),
-        (false, None) if beginning.starts_with(&[0x1f, 0x8b]) => file,
+        (false, None) if beginning.starts_with(&GZIP_MAGIC) => file,
         (false, None) => return Err(io::Error::other("it was not made by `keelson backup`")),
     };
     let extract = || {

@@ -2,6 +2,7 @@
 
 pub mod archive;
 pub mod automatic;
+pub mod catalog;
 pub mod contents;
 pub mod local;
 pub mod objects;

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use keelson_cli::{Error, Result};
 use keelson_copier::frame::MAX_BYTES;
 use keelson_files::Durable;
+use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 
 use super::s3::Session;
 use super::shelf::Shelf;
@@ -57,13 +58,18 @@ impl Objects<'_> {
         }
     }
 
+    /// A range ends early at a bad sector, so that the damage costs only what lies there.
     pub async fn read(&self, name: &str, range: Option<Range<u64>>) -> Result<Vec<u8>> {
+        let is_range = range.is_some();
         let Range { start, end } = range.unwrap_or(0..u64::MAX);
         let length = end.saturating_sub(start).min(MAX_BYTES as u64);
         let read = move |path: &Path| {
             let (mut file, mut content) = (File::open(path)?, Vec::new());
             file.seek(SeekFrom::Start(start))?;
-            file.take(length).read_to_end(&mut content).map(|_| content)
+            match file.take(length).read_to_end(&mut content) {
+                Err(error) if is_range && error.raw_os_error() == Some(nix::libc::EIO) => Ok(content),
+                outcome => outcome.map(|_| content),
+            }
         };
         match self {
             Self::Directory(top) => on_disk("read", top.join(name), read).await,
@@ -77,7 +83,9 @@ impl Objects<'_> {
             Self::Directory(top) => {
                 let write = move |path: &Path| {
                     Durable.create_directory(path.parent().unwrap_or(path), 0o700)?;
-                    Durable.write(path, &content, 0o600)
+                    Durable.write(path, &content, 0o600)?;
+                    // What is read back then comes from the disk.
+                    Ok(posix_fadvise(File::open(path)?, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED)?)
                 };
                 on_disk("write", top.join(name), write).await
             }

@@ -7,6 +7,7 @@ use jiff::{SignedDuration, Timestamp};
 use keelson_cli::{Error, Result, output};
 use serde::{Deserialize, Serialize};
 
+use super::catalog::Catalog;
 use super::objects::Objects;
 use super::present::Present;
 use super::retention::{self, Extent, Name, PREFIX, Periods};
@@ -14,7 +15,7 @@ use super::shelf::Shelf;
 use super::volumes::{self, Contents, Series};
 use super::{take, workspace};
 use crate::cluster::{Cluster, Layout};
-use crate::files;
+use crate::{files, incarnation};
 
 /// After so many deletions that fail, the others wait for the next backup.
 const MAX_FAILED_DELETIONS: usize = 10;
@@ -77,9 +78,9 @@ fn beginning(layout: &Layout) -> Result<String> {
     Ok(format!("{PREFIX}{}_", Cluster::demand(layout)?.node_names()[0]))
 }
 
-/// None for a file that is no automatic backup.
+/// Returns the number of a scheduled backup, also if somebody has added to its name in order to keep it.
 fn number(name: &str) -> Option<u32> {
-    Name::parse(name).map(|name| name.number)
+    name.split('_').nth(2)?.parse().ok()
 }
 
 impl Schedule {
@@ -110,7 +111,12 @@ impl Schedule {
     pub async fn taken(&self, layout: &Layout) -> Result<Vec<String>> {
         self.refuse_unmounted()?;
         let names = self.shelf.names(&beginning(layout)?).await?;
-        Ok(names.into_iter().filter(|name| number(name).is_some()).collect())
+        Ok(names.into_iter().filter(|name| Name::parse(name).is_some()).collect())
+    }
+
+    async fn numbers(&self, layout: &Layout) -> Result<Vec<u32>> {
+        self.refuse_unmounted()?;
+        Ok(self.shelf.names(&beginning(layout)?).await?.iter().filter_map(|name| number(name)).collect())
     }
 
     /// Backups in the empty mount point would die with this machine.
@@ -127,18 +133,19 @@ impl Schedule {
     /// Returns the new backup's name and its volumes. The caller holds the lock.
     async fn take(&self, layout: &Layout) -> Result<(String, Contents)> {
         Present::confirmed(layout).await?;
-        let mut names = self.taken(layout).await?;
-        let next = names.last().and_then(|name| number(name)).unwrap_or(0).saturating_add(1);
+        let mut numbers = self.numbers(layout).await?;
+        let next = numbers.iter().max().unwrap_or(&0).saturating_add(1);
         let Some(settings) = self.volumes else {
-            let contents = volumes::count_left_out(layout).await;
-            return Ok((self.store(layout, next, &contents, &mut names).await?, contents));
+            let mut contents = volumes::count_left_out(layout).await;
+            return Ok((self.store(layout, next, &mut contents, &mut numbers).await?, contents));
         };
         let series = Series::open(layout, "scheduled", self.passphrase.as_deref())?;
         let (objects, tag) = (Objects::open(&self.shelf)?, |number: u32| format!("{number:08}"));
-        let contents = volumes::take(layout, &objects, &series, &tag(next), settings).await?;
-        let stored = self.store(layout, next, &contents, &mut names).await;
+        let mut contents = volumes::take(layout, &objects, &series, &tag(next), settings).await?;
+        volumes::read_back(layout, &objects, &mut contents).await;
+        let stored = self.store(layout, next, &mut contents, &mut numbers).await;
         // This also runs after a failure: on a full disk, the user makes room by deleting the files of old backups.
-        let kept_tags = names.iter().filter_map(|name| number(name)).chain([next]).map(tag).collect();
+        let kept_tags = numbers.into_iter().chain([next]).map(tag).collect();
         if let Err(error) = volumes::expire(&objects, &series, &kept_tags, stored.is_ok().then_some(&contents)).await {
             output::warn(format_args!(
                 "Warning: the data of older backups stays, and is tried again after the next one: {error}"
@@ -147,15 +154,20 @@ impl Schedule {
         Ok((stored?, contents))
     }
 
-    /// Saves the backup's file and deletes those that expire. `names` are those on the shelf, before and after.
+    /// Saves the backup's file and deletes those that expire, which it takes out of the `numbers` on the shelf.
     async fn store(
         &self,
         layout: &Layout,
         number: u32,
-        contents: &Contents,
-        names: &mut Vec<String>,
+        contents: &mut Contents,
+        numbers: &mut Vec<u32>,
     ) -> Result<String> {
-        let present = Present::confirmed(layout).await?;
+        let (mut names, mut catalog) = (self.taken(layout).await?, Catalog::load(layout, &self.shelf));
+        catalog.refresh(&names, self.passphrase.as_deref()).await;
+        let (present, cluster) = (Present::confirmed(layout).await?, incarnation::cluster_id(layout)?);
+        let mut summary = contents.summary(cluster.clone(), present.store);
+        summary.last_copies = self.volumes.map(|_| retention::last_snapshots(&catalog.backups(&names), &summary));
+        contents.last_copies.clone_from(&summary.last_copies);
         let backup = take::take(layout, &present, self.passphrase.as_deref(), Some(contents)).await?.verified()?;
         let (time, flaw) = (backup.index.time, contents.flaws().into_iter().next());
         let extent =
@@ -163,6 +175,7 @@ impl Schedule {
         let name = Name { number, time, extent }.file(&beginning(layout)?);
         self.shelf.put(&name, &backup.file).await?;
         names.push(name.clone());
+        catalog.add(&name, summary);
         if let Some(flaw) = flaw {
             let partial = Partial { time, flaw, is_repeated: Partial::file(layout).exists() };
             files::write(&Partial::file(layout), &serde_json::to_vec(&partial).expect("texts are always JSON"), 0o600)?;
@@ -171,16 +184,20 @@ impl Schedule {
             files::write(&last_file(layout), time.to_string().as_bytes(), 0o644)?;
         }
         backup.warn_of_missing();
-        self.delete_expired(names).await;
+        let plan = retention::plan(&catalog.backups(&names), &cluster, self.keep, self.periods);
+        self.delete_expired(&plan.expired, numbers).await;
         Ok(name)
     }
 
     /// A bucket may lock its objects, or let these keys write and not delete. The new backup is none the worse for it.
-    async fn delete_expired(&self, names: &mut Vec<String>) {
+    async fn delete_expired(&self, names: &[String], numbers: &mut Vec<u32>) {
         let mut errors = Vec::new();
-        for expired in retention::expired(names, self.keep, self.periods) {
-            match self.shelf.remove(&expired).await {
-                Ok(()) => names.retain(|name| *name != expired),
+        for name in names {
+            match self.shelf.remove(name).await {
+                // A copy of the file under a longer name has the same number, and keeps the data.
+                Ok(()) => {
+                    _ = numbers.iter().position(|it| Some(*it) == number(name)).map(|index| numbers.remove(index))
+                }
                 Err(error) => errors.push(error),
             }
             if errors.len() >= MAX_FAILED_DELETIONS {
@@ -190,6 +207,21 @@ impl Schedule {
         if let Some(error) = errors.first() {
             output::warn(format_args!("Warning: older backups stay, and are tried again after the next one: {error}"));
         }
+    }
+
+    /// Says which of these backups stay beyond the rules, and why.
+    fn exceptions(&self, layout: &Layout, names: &[String]) -> Result<Vec<String>> {
+        let (catalog, cluster) = (Catalog::load(layout, &self.shelf), incarnation::cluster_id(layout)?);
+        let held = retention::plan(&catalog.backups(names), &cluster, self.keep, self.periods).held;
+        let line = |name: &String| {
+            let reason = match catalog.summary(name) {
+                None if catalog.is_unreadable(name) => "this schedule cannot open it".to_owned(),
+                Some(summary) if summary.cluster != cluster => "it is of another cluster".to_owned(),
+                _ => format!("no later backup has its data of {}", held.get(name)?.join(", ")),
+            };
+            Some(format!("{name} does not expire: {reason}."))
+        };
+        Ok(names.iter().filter_map(line).collect())
     }
 }
 
@@ -213,7 +245,8 @@ pub async fn show(layout: &Layout, grace: Duration) -> Result<()> {
     let heading =
         format!("Every {every:#}{volumes} to {shelf}, where the last {keep} stay{}:", older.unwrap_or_default());
     let names = schedule.taken(layout).await?;
-    output::lines([heading].into_iter().chain(names))?;
+    output::lines([&heading].into_iter().chain(&names))?;
+    schedule.exceptions(layout, &names)?.iter().for_each(output::warn);
     match time_since(last(layout)).saturating_sub(every.unsigned_abs()) > grace + schedule.time_to_copy() {
         true => Err(Error::new("the next backup is overdue").hint("`keelson backup --now` takes it, or says why not")),
         false => Ok(()),
@@ -225,10 +258,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_automatic_backups_have_a_number_and_can_be_deleted() {
-        assert_eq!(number("keelson_node-1_00000012_20300101T000000Z.backup"), Some(12));
-        for other in ["keelson_node-1_00000012_20300101T000000Z.backup.kept", "keelson_node-1_12.backup", "Z.backup"] {
-            assert_eq!(number(other), None, "{other}");
+    fn a_renamed_backup_keeps_its_data_and_is_never_deleted() {
+        for (name, expected) in [
+            ("keelson_node-1_00000012_20300101T000000Z.backup", (Some(12), true)),
+            ("keelson_node-1_00000012_20300101T000000Z.backup.kept", (Some(12), false)),
+            ("keelson_node-1_12.backup", (None, false)),
+            ("Z.backup", (None, false)),
+        ] {
+            assert_eq!((number(name), Name::parse(name).is_some()), expected, "{name}");
         }
     }
 }

@@ -1,12 +1,13 @@
 //! Backs up the volumes that some pods share, as of one instant.
 //!
 //! They are copied while the pods run. If anything has changed since, the pods are paused while the changed files are set aside, and a
-//! last pass stores those. Pods with hooks are not paused: their last pass runs between the hooks.
+//! last pass stores those. The pause lies between the pods' hooks, and what a pre hook has written is copied ahead too.
 //!
 //! If all the volumes are images, and their node has the room, one pass reads their [mirrors](crate::sized::mirror) instead.
 
 mod capture;
 mod pass;
+mod provenance;
 mod volume;
 
 use std::io;
@@ -56,7 +57,8 @@ pub fn back_up(
         link.waiting(|| ask(agent, &begin)).inspect_err(|error| flaws.push(error.to_string())).unwrap_or(false);
     if has_hooks {
         (is_unchanged, consistency) = (copy_live(link, &mut volumes, 1)?, Consistency::Hooks);
-    } else if !is_unchanged && !max_pause.is_zero() {
+    }
+    if !is_unchanged && !max_pause.is_zero() {
         match pause(agent, &images.pool.folder, &volumes, max_pause) {
             Ok(taken) => paused = Some(taken),
             Err(error) if error.kind() == io::ErrorKind::TimedOut => {

@@ -8,18 +8,18 @@ use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use keelson_copier::TOP;
+use keelson_copier::{Size, TOP};
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use parking_lot::Mutex;
 use rustic_core::repofile::SnapshotFile;
 use rustic_core::{BackupOptions, OpenStatus, ReadSource, ReadSourceEntry, Repository, RusticResult};
 
 use crate::entry::Entry;
-use crate::kernel;
 use crate::link::Link;
-use crate::repository::failure;
+use crate::repository::{failure, size_on_disk};
 use crate::untrusted::Handle;
 use crate::walk::{Found, unreadable};
+use crate::{kernel, record};
 
 const MAX_NAMED_FLAWS: usize = 5;
 /// Holes, and a file under each further name, are read like data and cost a tenant no room. Without a limit, one volume could keep
@@ -55,6 +55,7 @@ pub struct Account {
     unread: Vec<u64>,
     files: u64,
     unallocated_bytes: u64,
+    pub size: Size,
     pub flaws: Vec<String>,
 }
 
@@ -114,8 +115,14 @@ struct Shared {
 impl Shared {
     fn admit(&self, item: Result<Item, String>) -> Option<ReadSourceEntry<Reader>> {
         let item = item.map_err(|flaw| self.account.lock().note(flaw)).ok()?;
-        let (path, node) = (item.entry.path().to_owned(), item.entry.node(item.is_settled));
+        let (path, mut node) = (item.entry.path().to_owned(), item.entry.node(item.is_settled));
+        if path.as_os_str() == TOP {
+            // Each backup changes the copy's record, which is no change of its data.
+            node.meta.extended_attributes.retain(|attribute| attribute.name != record::ATTRIBUTE);
+            node.meta.ctime = node.meta.mtime;
+        }
         let mut account = self.account.lock();
+        account.size = account.size.plus(size_on_disk(&node, node.meta.size));
         let hash = account.hasher.hash_one(&item.entry);
         account.settled.extend(item.is_settled.then_some(hash));
         account.files += u64::from(!node.is_dir());

@@ -7,17 +7,19 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
-use keelson_copier::{Consistency, Copied, Source, TOP};
+use keelson_copier::{Consistency, Copied, Lineage, Source, TOP};
 use keelson_objects::storage::sized::Mode;
-use rustic_core::repofile::SnapshotFile;
+use rustic_core::repofile::{SnapshotFile, SnapshotId};
 
 use super::pass::{self, Account, Content, Item};
+use super::provenance::{Provenance, boot_of};
 use crate::kernel::yielding;
 use crate::link::Link;
-use crate::repository::Backend;
+use crate::record;
+use crate::repository::{Backend, failure};
 use crate::sized::Images;
 use crate::sized::mirror::Mirror;
-use crate::walk::{Found, Walk};
+use crate::walk::{Found, Walk, unreadable};
 
 /// Notices that the parent snapshot lacks data, which the library only logs.
 struct DamagedParent(AtomicBool);
@@ -39,14 +41,27 @@ impl log::Log for DamagedParent {
 pub struct Volume<'a> {
     link: &'a Arc<Link>,
     source: &'a Source,
+    /// What is read: the volume's own directory, or that of a mirror.
     directory: PathBuf,
+    /// The directory that has the copy's record.
+    copy: PathBuf,
+    provenance: Provenance,
     backend: Arc<Backend>,
-    /// That of the last pass, or before the first one that of the last backup.
+    /// That of the last pass, or before the first one that of the last backup in this boot.
     newest: Option<SnapshotFile>,
     /// The last pass has found all as the one before it had.
     is_as_before: bool,
     added_bytes: u64,
     pub account: Account,
+}
+
+/// Returns the snapshots of a repository, the newest last.
+fn readable_snapshots(backend: &Arc<Backend>, source: &Source) -> io::Result<Vec<SnapshotFile>> {
+    let repository = backend.open(&source.key)?;
+    let read = |id| Some(SnapshotFile { id, ..repository.get_file(&id).ok()? });
+    let mut snapshots = Vec::from_iter(repository.list::<SnapshotId>().map_err(failure)?.filter_map(read));
+    snapshots.sort_by_key(|snapshot| snapshot.time.timestamp());
+    Ok(snapshots)
 }
 
 impl<'a> Volume<'a> {
@@ -55,13 +70,20 @@ impl<'a> Volume<'a> {
             log::set_max_level(log::LevelFilter::Warn);
         }
         let (directory, backend) = (images.content(&source.name)?, Backend::new(link, repository));
-        let opened = backend.open(&source.key)?;
+        let boot = boot_of(&directory).map_err(|error| io::Error::other(unreadable(&directory, &error)))?;
+        let copy = images.copy_directory(&source.name)?.ok_or(io::ErrorKind::NotFound)?;
+        let earlier = yielding(|| readable_snapshots(&backend, source))?;
+        let lineages = Vec::from_iter(earlier.iter().map(|snapshot| Provenance::of(snapshot).lineage));
+        let is_image = copy.parent() != Some(&images.pool.folder);
+        let lineage = Lineage::of_next_backup(record::read(&copy).as_ref(), &lineages, is_image, rand::random());
         // Without a parent, all files are read and none is sent again.
-        let newest = yielding(|| opened.get_snapshot_from_str("latest", |_| true).ok());
+        let newest = earlier.into_iter().rfind(|snapshot| Provenance::of(snapshot).boot == boot);
         Ok(Volume {
             link,
             source,
             directory,
+            copy,
+            provenance: Provenance { lineage, boot },
             backend,
             newest,
             is_as_before: false,
@@ -122,6 +144,7 @@ impl<'a> Volume<'a> {
     ) -> io::Result<()> {
         let mut snapshot =
             SnapshotFile { time: time.to_zoned(TimeZone::UTC), hostname: "keelson".into(), ..Default::default() };
+        snapshot.description = Some(serde_json::to_string(&self.provenance)?);
         snapshot.tags.add(self.source.tag.clone());
         let (repository, parent) = (self.backend.open(&self.source.key)?, self.newest.take());
         (snapshot, self.account) = yielding(|| pass::run(self.link, repository, parent.as_ref(), snapshot, items))?;
@@ -149,6 +172,17 @@ impl<'a> Volume<'a> {
 
     pub fn publish(self, consistency: Consistency, flaws: &[String]) -> io::Result<Copied> {
         let snapshot = self.newest.expect("a pass has run");
+        // A move empties the copy that it has given up, and the walk takes that for deletions by a pod.
+        if !self.copy.try_exists()? {
+            return Err(io::Error::other("it has left its node during the copy"));
+        }
+        // The record comes first, so that no backup is ahead of its source. Another server's backup may have advanced it further.
+        let lineage = self.provenance.lineage;
+        if !record::read(&self.copy).is_some_and(|present| present.continues(&lineage)) {
+            record::write(&self.copy, &lineage)?;
+        }
+        let recorded =
+            record::read(&self.copy).map(|present| if present.continues(&lineage) { lineage } else { present });
         self.backend.publish(&snapshot.id)?;
         let summary = snapshot.summary.unwrap_or_default();
         Ok(Copied {
@@ -159,6 +193,8 @@ impl<'a> Volume<'a> {
             bytes: summary.total_bytes_processed,
             added_bytes: self.added_bytes,
             flaws: [flaws, &self.account.flaws].concat(),
+            size: Some(self.account.size),
+            lineage: recorded,
         })
     }
 }

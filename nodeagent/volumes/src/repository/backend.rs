@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use keelson_copier::{File, Key, Kind, Request};
 use parking_lot::Mutex;
-use rustic_core::repofile::MasterKey;
+use rustic_core::repofile::{IndexFile, MasterKey};
 use rustic_core::{
     BytesList, Credentials, ErrorKind, FileType, Id, OpenStatus, ReadBackend, Repository, RepositoryBackends,
     RepositoryOptions, RusticError, RusticResult, WriteBackend,
@@ -27,6 +27,8 @@ pub struct Backend {
     drafts: Mutex<HashMap<Id, Bytes>>,
     /// By pack and offset. The most recently used is the last.
     windows: Mutex<VecDeque<((Id, u64), Bytes)>>,
+    /// The files that are left out of listings.
+    hidden: Mutex<Vec<Id>>,
 }
 
 /// The library's own text has several paragraphs.
@@ -59,7 +61,13 @@ fn file(of: FileType, id: &Id) -> File {
 
 impl Backend {
     pub fn new(link: &Arc<Link>, repository: usize) -> Arc<Backend> {
-        Arc::new(Backend { link: link.clone(), repository, drafts: Mutex::default(), windows: Mutex::default() })
+        Arc::new(Backend {
+            link: link.clone(),
+            repository,
+            drafts: Mutex::default(),
+            windows: Mutex::default(),
+            hidden: Mutex::default(),
+        })
     }
 
     pub fn unopened(self: &Arc<Self>) -> io::Result<Repository<()>> {
@@ -69,9 +77,19 @@ impl Backend {
 
     pub fn open(self: &Arc<Self>, key: &Key) -> io::Result<Repository<OpenStatus>> {
         if self.list(FileType::Config).map_err(failure)?.is_empty() {
-            return Err(io::Error::other("its repository is missing from keelson-volumes beside the backup's file"));
+            let why = "its repository is missing from keelson-volumes beside the backup's file";
+            return Err(io::Error::new(io::ErrorKind::NotFound, why));
         }
         self.unopened()?.open(&credentials(key)?).map_err(failure)
+    }
+
+    /// Hides the index files that cannot be read, at any of which the library would give up. Returns their IDs.
+    pub fn hide_damaged_indexes(self: &Arc<Self>, key: &Key) -> io::Result<Vec<Id>> {
+        let (repository, mut damaged) = (self.open(key)?, self.list(FileType::Index).map_err(failure)?);
+        damaged.retain(|id| repository.get_file::<IndexFile>(&(*id).into()).is_err());
+        self.link.check()?;
+        self.hidden.lock().extend(&damaged);
+        Ok(damaged)
     }
 
     pub fn publish(&self, snapshot: &Id) -> io::Result<()> {
@@ -109,7 +127,14 @@ impl ReadBackend for Backend {
 
     fn list_with_size(&self, of: FileType) -> RusticResult<Vec<(Id, u32)>> {
         let files = self.call(Request::List(kind(of)), &[])?.files;
-        files.into_iter().map(|(id, size)| Ok((id.parse()?, size.try_into().unwrap_or(u32::MAX)))).collect()
+        let mut listed = Vec::new();
+        for (id, size) in files {
+            let id = id.parse()?;
+            if !self.hidden.lock().contains(&id) {
+                listed.push((id, size.try_into().unwrap_or(u32::MAX)));
+            }
+        }
+        Ok(listed)
     }
 
     fn read_full(&self, of: FileType, id: &Id) -> RusticResult<Bytes> {

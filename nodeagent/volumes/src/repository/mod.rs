@@ -2,8 +2,10 @@
 
 mod backend;
 mod snapshot;
+mod survey;
 mod upkeep;
 
 pub use backend::{Backend, failure};
-pub use snapshot::{Snapshot, plain_name};
-pub use upkeep::{prepare, prune};
+pub use snapshot::{Snapshot, ZEROS, describe_damage, is_damage, plain_name};
+pub use survey::{size_on_disk, survey};
+pub use upkeep::{CHUNK_BYTES, prepare, prune};

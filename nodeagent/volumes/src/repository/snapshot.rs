@@ -1,6 +1,5 @@
 //! Reads a snapshot. Another node may have written it, so its names and its content are checked.
 
-use std::collections::HashSet;
 use std::ffi::OsStr;
 use std::io;
 use std::path::{Component, Path};
@@ -13,6 +12,28 @@ use rustic_core::{DataId, Id, IndexedFullStatus, Repository, TreeId};
 
 use super::backend::{Backend, failure};
 use crate::link::Link;
+
+/// A block of zeros becomes a hole.
+pub const ZEROS: [u8; 4096] = [0; 4096];
+
+/// A part of the repository is lost or wrong. Any other error may pass.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct Damaged(String);
+
+pub fn is_damage(error: &io::Error) -> bool {
+    error.get_ref().is_some_and(|inner| inner.is::<Damaged>())
+}
+
+/// Returns the line by which a damaged path of the volume is listed.
+pub fn describe_damage(path: &Path, error: &io::Error) -> String {
+    format!("{:.1000}: {error}", Path::new("/").join(path).to_string_lossy())
+}
+
+/// Returns the error for a read that has failed. It shows no damage if the connection has ended.
+fn damaged(link: &Link, why: String) -> io::Error {
+    link.check().err().unwrap_or_else(|| io::Error::other(Damaged(why)))
+}
 
 pub struct Snapshot {
     pub id: String,
@@ -39,12 +60,17 @@ fn check_names(entries: &[Node]) -> io::Result<()> {
 impl Snapshot {
     pub fn open(link: &Arc<Link>, key: &Key, id: &str) -> io::Result<Snapshot> {
         let backend = Backend::new(link, 0);
-        let repository = backend.open(key)?;
-        let tree =
-            repository.get_file::<SnapshotFile>(&id.parse::<Id>().map_err(failure)?.into()).map_err(failure)?.tree;
-        // The first way also finds the packs whose index is lost, but gives up at a damaged one that this snapshot may not need.
-        let repository =
-            repository.to_indexed_checked().or_else(|_| backend.open(key)?.to_indexed().map_err(failure))?;
+        let repository = backend.open(key).map_err(|error| match error.kind() {
+            io::ErrorKind::NotFound => error,
+            _ => damaged(link, "config in its repository is damaged".to_owned()),
+        })?;
+        let file = repository.get_file::<SnapshotFile>(&id.parse::<Id>().map_err(failure)?.into());
+        let tree = file.map_err(|_| damaged(link, format!("snapshots/{id} in its repository is damaged")))?.tree;
+        // The checked way also finds the packs whose index is lost, but gives up at a damaged one that this snapshot may not need.
+        let repository = repository.to_indexed_checked().or_else(|_| {
+            backend.hide_damaged_indexes(key)?;
+            backend.open(key)?.to_indexed_checked().or_else(|_| backend.open(key)?.to_indexed().map_err(failure))
+        })?;
         Ok(Snapshot { id: id.to_owned(), link: link.clone(), repository, tree })
     }
 
@@ -78,25 +104,11 @@ impl Snapshot {
             Ok(entry) => Ok((BlobType::Data, entry.pack)),
             Err(_) => self.repository.get_index_entry(&TreeId::from(id)).map(|entry| (BlobType::Tree, entry.pack)),
         };
-        let (kind, pack) = found.map_err(|_| io::Error::other(format!("the repository has lost the blob {id}")))?;
+        let (kind, pack) = found.map_err(|_| damaged(&self.link, format!("the repository has lost the blob {id}")))?;
         let content = self.repository.get_blob_cached(&id.into(), kind).ok();
         let content = content.filter(|content| id.blob_matches_reader(content.len() as u64, &mut &content[..]));
-        let advice = "delete it, and the next backup replaces what the volume still has";
-        let damaged = || format!("data/{0:.2}/{0} in its repository is damaged; {advice}", pack.to_hex().as_str());
-        content.ok_or_else(|| io::Error::other(damaged()))
-    }
-
-    pub fn verify(&self) -> io::Result<()> {
-        let (mut waiting, mut trees, mut data) = (vec![self.find("")?], HashSet::new(), HashSet::new());
-        while let Some(node) = waiting.pop() {
-            for id in node.content.iter().flatten().filter(|id| data.insert(**id)) {
-                self.data(*id)?;
-            }
-            if trees.insert(node.subtree) {
-                waiting.extend(self.entries(&node)?.into_iter().rev());
-            }
-        }
-        Ok(())
+        let why = || format!("data/{0:.2}/{0} in its repository is damaged", pack.to_hex().as_str());
+        content.ok_or_else(|| damaged(&self.link, why()))
     }
 }
 

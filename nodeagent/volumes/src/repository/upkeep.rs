@@ -7,11 +7,15 @@ use std::sync::Arc;
 use bytesize::ByteSize;
 use keelson_copier::Key;
 use rustic_core::repofile::{Chunker, KeyId, SnapshotFile};
-use rustic_core::{ConfigOptions, KeyOptions, LimitOption, PruneOptions, RepairIndexOptions};
+use rustic_core::{
+    ConfigOptions, FileType, KeyOptions, LimitOption, PruneOptions, RepairIndexOptions, WriteBackend as _,
+};
 
 use super::backend::{Backend, credentials, failure};
 use crate::link::Link;
 
+/// Files are stored in blobs of this length.
+pub const CHUNK_BYTES: u64 = 1 << 20;
 /// Several packs are in memory at once, and a larger one would go to S3 in parts.
 const PACK: ByteSize = ByteSize::mib(6);
 
@@ -19,7 +23,7 @@ fn configuration() -> ConfigOptions {
     let mut options = ConfigOptions::default();
     // Databases change files in place or append to them. Chunking by content would only help with insertions, and the library computes
     // its tables anew for each file.
-    (options.set_chunker, options.set_chunk_size) = (Some(Chunker::FixedSize), Some(ByteSize::mib(1)));
+    (options.set_chunker, options.set_chunk_size) = (Some(Chunker::FixedSize), Some(ByteSize(CHUNK_BYTES)));
     (options.set_datapack_size, options.set_datapack_growfactor) = (Some(PACK), Some(0));
     (options.set_treepack_size, options.set_treepack_growfactor) = (Some(PACK), Some(0));
     // The library sets up a compressor for each blob, and at higher levels that takes longer than a small file does.
@@ -39,7 +43,14 @@ pub fn prepare(link: &Arc<Link>, key: &Key, password: &str) -> io::Result<()> {
         repository.add_key(password, &KeyOptions::default()).map_err(failure)?;
     }
     // So the packs of an interrupted backup are not sent again, and data whose pack has been lost is.
-    repository.repair_index(&RepairIndexOptions::default(), false).map_err(failure)
+    let repair = || repository.repair_index(&RepairIndexOptions::default(), false).map_err(failure);
+    if repair().is_ok() {
+        return Ok(());
+    }
+    // An index only repeats the headers of its packs, from which it is built anew.
+    let damaged = backend.hide_damaged_indexes(key)?;
+    repair()?;
+    damaged.iter().try_for_each(|id| backend.remove(FileType::Index, id, false)).map_err(failure)
 }
 
 pub fn prune(link: &Arc<Link>, key: &Key, kept_tags: &BTreeSet<String>, may_repack: bool) -> io::Result<usize> {

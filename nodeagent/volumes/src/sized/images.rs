@@ -14,6 +14,7 @@ use super::attachment::Attachment;
 use super::extents;
 use super::pool::{self, Pool, file_name, image_in, lock, names_in};
 use super::xfs::{self, Mount};
+use crate::record;
 use crate::repository::plain_name;
 use crate::untrusted::{if_found, remove_tree};
 
@@ -90,6 +91,23 @@ impl Images {
         })
     }
 
+    /// Returns the directory that is a volume of any class or has its image, and so has its [record]. It is `None` without a copy.
+    pub(crate) fn copy_directory(&self, name: &str) -> io::Result<Option<PathBuf>> {
+        let plain = self.pool.folder.join(plain_name(name.as_ref())?);
+        if plain.try_exists()? {
+            return Ok(Some(plain));
+        }
+        if self.has_volume(name)? { self.directory(&Slot::Volume(name.to_owned())) } else { Ok(None) }
+    }
+
+    /// Fails if the volume has an image with a file system that does not mount.
+    pub(crate) fn check_mount(&self, name: &str) -> io::Result<()> {
+        let _lock = self.lock(name)?;
+        let Some((image, Mode::Filesystem)) = self.find(&Slot::Volume(name.to_owned()))? else { return Ok(()) };
+        let mount = Mount::new(&image)?;
+        std::fs::read_dir(mount.path().join(TOP))?.next().transpose().map(drop)
+    }
+
     /// Gives a draft its name. Fails if the slot has an image.
     pub(crate) fn publish(&self, draft: &File, slot: &Slot, mode: Mode) -> io::Result<()> {
         let directory = self.directory(slot)?.ok_or(io::ErrorKind::NotFound)?;
@@ -101,13 +119,14 @@ impl Images {
     pub fn create(&self, name: &str, shape: Shape) -> io::Result<()> {
         let slot = Slot::Volume(name.to_owned());
         match shape.mode {
-            _ if self.has_volume(name)? => Ok(()),
+            _ if self.has_volume(name)? => return Ok(()),
             Mode::Block => self.publish(&self.pool.allocate(shape.image_bytes())?, &slot, Mode::Block),
             // A pod may write to it as any user.
             Mode::Filesystem => {
                 self.build(&slot, shape.capacity, |root| Durable.create_directory(&root.join(TOP), 0o777))
             }
-        }
+        }?;
+        record::begin(&self.directory(&slot)?.ok_or(io::ErrorKind::NotFound)?)
     }
 
     /// Creates an image with a file system, in whose root `fill` creates [`TOP`].
@@ -249,6 +268,15 @@ impl Images {
             .into_iter()
             .filter_map(|name| used(&name).map(|bytes| (name, bytes)))
             .collect())
+    }
+
+    /// Returns the IDs of the snapshots whose data is on this node.
+    pub fn snapshots(&self) -> io::Result<Vec<String>> {
+        let Some(parent) = self.pool.root()?.map(|root| root.join(SNAPSHOTS)) else { return Ok(Vec::new()) };
+        let has_image = |id: &String| {
+            [Mode::Filesystem, Mode::Block].iter().any(|mode| parent.join(id).join(file_name(*mode)).is_file())
+        };
+        Ok(names_in(&parent)?.into_iter().filter(has_image).collect())
     }
 
     /// Returns the volumes that have a [`Slot::Converted`].

@@ -40,6 +40,12 @@ pub struct Reserve {
     pub share: f64,
 }
 
+impl Reserve {
+    pub(crate) fn of(self, disk: Disk) -> u64 {
+        self.bytes.saturating_add((disk.size as f64 * self.share) as u64)
+    }
+}
+
 #[derive(Clone, Debug)]
 pub struct Pool {
     /// The node's folder of volumes.
@@ -211,8 +217,8 @@ impl Pool {
     }
 
     fn room_on_disk(&self) -> io::Result<u64> {
-        let Disk { size, free } = Disk::of(File::open(self.nearest_directory())?)?;
-        Ok(free.saturating_sub(self.reserve.bytes).saturating_sub((size as f64 * self.reserve.share) as u64))
+        let disk = Disk::of(File::open(self.nearest_directory())?)?;
+        Ok(disk.free.saturating_sub(self.reserve.of(disk)))
     }
 
     /// Returns the folder of volumes, or the directory above it that exists.

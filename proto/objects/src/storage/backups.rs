@@ -8,3 +8,7 @@ pub const MAX_PAUSE: &str = "keelson.dev/backup-max-pause";
 pub const LAST_BACKUP: &str = "keelson.dev/last-backup";
 /// On a volume or a namespace whose restore has not finished: what it is restored from.
 pub const RESTORING: &str = "keelson.dev/restoring";
+/// On a volume: the time since which all data of its last backup has been read back.
+pub const READ_BACK: &str = "keelson.dev/backup-read-back";
+/// On a volume: the ID of the lineage that its last restore has begun.
+pub const LINEAGE: &str = "keelson.dev/lineage";

@@ -30,7 +30,7 @@ use crate::harness::{
     kept_logs, self_checking,
 };
 
-pub const SCENARIOS: [Scenario<World>; 27] = [
+pub const SCENARIOS: [Scenario<World>; 31] = [
     Scenario::apart("fast-failover", failover::fencing::stops_a_pod_before_it_is_replaced),
     Scenario::apart("fast-failover-paused", failover::fencing::refuses_a_pod_that_outlives_its_lease).slow(),
     Scenario::apart("fast-failover-restarts", failover::fencing::stops_pods_only_without_a_majority).slow(),
@@ -45,12 +45,16 @@ pub const SCENARIOS: [Scenario<World>; 27] = [
     Scenario::apart("volume-backups-in-parts", backups::restores::in_parts).slow(),
     Scenario::apart("volume-backups-paused", backups::pauses::always_end).slow(),
     Scenario::apart("volume-backups-scheduled", backups::schedules::partial_backups_push_out_no_whole_one).slow(),
+    Scenario::apart("volume-backups-kept", backups::last_copies::outlast_a_schedule),
+    Scenario::apart("volume-backups-leftovers", backups::last_copies::are_told_from_leftovers).slow(),
+    Scenario::apart("volume-moves-in-backups", volume_moves::are_followed_by_a_backup).slow(),
     Scenario::apart("volume-moves", volume_moves::with_their_pod),
     Scenario::apart("volume-moves-in-drains", volume_moves::in_drains).slow(),
     Scenario::apart("volume-moves-and-restores", volume_moves::outlast_a_restore).slow(),
     Scenario::apart("sized-volumes", sized::grow_and_have_snapshots),
     Scenario::apart("sized-conversion-and-restore", sized::are_converted_moved_and_restored).slow(),
     Scenario::apart("sized-block-devices", sized::are_block_devices).slow(),
+    Scenario::apart("sized-damage", sized::damage::is_shown_and_restored).slow(),
     Scenario::apart("sized-overbooking", sized::room::is_not_overbooked).slow(),
     Scenario::apart("sized-short-disk", sized::room::is_made_in_order).slow(),
     Scenario::apart("standby-drains", standbys::shorten_drains).slow(),
@@ -60,12 +64,13 @@ pub const SCENARIOS: [Scenario<World>; 27] = [
     Scenario::apart("standby-old-writers", standbys::refuse_an_old_writer).slow(),
 ];
 
-pub const LONG: [Scenario<World>; 9] = [
+pub const LONG: [Scenario<World>; 10] = [
     Scenario::apart("postgres-failover", failover::postgres::seeded),
     Scenario::apart("standby-bench", volume_bench::standby),
     Scenario::apart("machine-power-cuts", power_cuts::many),
     Scenario::apart("every-file-damaged", damage::all),
     Scenario::apart("postgres-backups", backups::postgres::seeded),
+    Scenario::apart("postgres-hooks", backups::postgres::with_hooks),
     Scenario::apart("postgres-moves", || postgres::seeded("standard")),
     Scenario::apart("postgres-sized", || postgres::seeded("sized")),
     Scenario::apart("volume-bench", volume_bench::postgres),

@@ -4,7 +4,9 @@ use keelson_objects::storage::moves::State;
 use serde_json::{Value, json};
 
 use super::super::operations::call;
-use super::backups::{assert_fails, assert_says, counting_pod, create_claim_on, directory, in_safe, keelson};
+use super::backups::{
+    add_hooks, assert_fails, assert_says, begin_backup, counting_pod, create_claim_on, directory, in_safe, keelson,
+};
 use super::{Site, get, in_pod, prepare, start};
 use crate::harness::{Machine, Result, eventually};
 
@@ -151,4 +153,24 @@ pub fn outlast_a_restore() -> Result<()> {
     pair.assert_continues_on("node-1")?;
     assert_eq!(in_pod(&pair.server, "db-0", "cat /data/mark")?, "newer");
     pair.worker.shell(&format!("test ! -e {earlier}")).map(drop)
+}
+
+/// A hook holds the backup up until the move has stopped the pod.
+pub fn are_followed_by_a_backup() -> Result<()> {
+    let pair = Pair::start()?;
+    let hook = json!({
+        "pre.hook.backup.keelson.dev/command": r#"["sh", "-c", "touch /data/hooked; sleep 600"]"#,
+        "pre.hook.backup.keelson.dev/timeout": "10m",
+    });
+    pair.keelson("backup $SAFE/before --volumes --max-pause=5m")?;
+    add_hooks(&pair.server, "db-0", hook)?;
+    let backup = begin_backup(&pair.site, &pair.server, "--max-pause=5m")?;
+    eventually("the hook runs", || in_pod(&pair.server, "db-0", "test -e /data/hooked"))?;
+    pair.keelson("volume move db")?;
+    let said = backup.until("aved")?;
+    assert!(said.contains("default/db on node-1") && !said.contains("partial"), "{said}");
+    // The record has moved with the data.
+    let said = pair.keelson("restore $SAFE/before --volumes")?;
+    assert!(!said.contains("Warning"), "{said}");
+    Ok(())
 }

@@ -4,13 +4,17 @@ use k8s_openapi::api::core::v1::{Namespace, PersistentVolumeClaim, Pod};
 use keelson_cli::{Error, Result, retry, say};
 use keelson_client::storage::volume_name;
 use keelson_client::{DeleteOptions, ListOptions};
+use keelson_objects::meta;
+use keelson_supervisor::backup::verify;
 use keelson_supervisor::backup::volumes::Record;
+use keelson_supervisor::cluster::Layout;
 
-use super::plan;
+use super::reservation::Reservation;
 use super::target::{API_TIMEOUT, POLL, Target, request};
+use super::{checks, plan};
 
-pub async fn restore(target: &Target<'_>, record: &Record) -> Result<()> {
-    target.options.snapshot_of(record)?;
+pub async fn restore(target: &Target<'_>, backup: &Layout, record: &Record) -> Result<()> {
+    target.options.copy_in(record)?;
     let (namespace, name) = (record.namespace(), target.options.new_name.as_deref().unwrap_or(record.claim_name()));
     let found = request("read the claim's namespace", target.client.all::<Namespace>().get(namespace)).await;
     let namespace_uid =
@@ -27,14 +31,18 @@ pub async fn restore(target: &Target<'_>, record: &Record) -> Result<()> {
         }
         require_unused(target, namespace, name).await?;
     }
+    if present.is_none() || replaced.is_some() {
+        checks::require_admission(target.layout, &target.client, &claim, replaced.is_some()).await?;
+    }
 
     let home = target.home(present.as_ref().and_then(volume_name).unwrap_or(record.volume_name()), record);
-    let (volume, agent) = target.reserve(&claim, record, home).await?;
-    let (new, namespace_uid) = (plan::name(&volume.metadata), namespace_uid.unwrap_or_default());
+    let reservation = Reservation::plan(target, &claim, record, home, &[]).await?;
+    reservation.create(target).await?;
+    let (new, namespace_uid) = (reservation.name(), namespace_uid.unwrap_or_default());
     claim.spec.get_or_insert_default().volume_name = Some(new.to_owned());
     let restored = async {
         if let Some(replaced) = replaced {
-            target.fill(&agent, &volume, record).await?;
+            reservation.fill(target).await?;
             target.bind(new, &replace(target, replaced, claim).await?, &namespace_uid).await?;
         } else {
             // The claim comes first, so that no controller creates an empty one of its name meanwhile.
@@ -44,7 +52,12 @@ pub async fn restore(target: &Target<'_>, record: &Record) -> Result<()> {
                 &request("create the claim", claims.create(&claim)).await?
             };
             target.bind(new, created, &namespace_uid).await?;
-            target.fill(&agent, &volume, record).await?;
+            reservation.fill(target).await?;
+        }
+        let backed_up = || (name == record.claim_name()).then(|| as_stored(backup, record)).flatten();
+        if let Some(earlier) = replaced.cloned().or_else(backed_up) {
+            request("restore the claim's field managers", claims.patch(name, &plan::managers_back(&earlier.metadata)))
+                .await?;
         }
         target.set_restoring(new, false).await
     };
@@ -53,6 +66,13 @@ pub async fn restore(target: &Target<'_>, record: &Record) -> Result<()> {
     })?;
     say!("Restored the claim {namespace}/{name}.");
     Ok(())
+}
+
+/// Returns the claim from the backup's store, with its field managers. Its data is restored also if the store cannot be decrypted here.
+fn as_stored(backup: &Layout, record: &Record) -> Option<PersistentVolumeClaim> {
+    let objects = verify::objects_of_namespace(backup, record.namespace()).ok()?;
+    serde_json::from_value(objects.into_iter().find(|it| Some(meta::uid(it)) == record.claim.metadata.uid.as_deref())?)
+        .ok()
 }
 
 /// A claim cannot change its volume, so it is deleted and created again.

@@ -7,6 +7,7 @@ use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use keelson_cli::{Error, Result};
 use keelson_client::local_volumes::{capacity_bytes, image_mode, shape};
+use keelson_copier::Size;
 use keelson_objects::storage::directories;
 use keelson_objects::storage::sized::{self, Mode};
 
@@ -32,10 +33,16 @@ pub fn follow_class(volume: &mut PersistentVolume, provisioner: Option<&str>) {
     volume.spec.get_or_insert_default().local.get_or_insert_default().fs_type = fs_type;
 }
 
-/// Raises an image's capacity to that of `backed_up`, whose data may have filled it.
-pub fn grow_to_hold(volume: &mut PersistentVolume, backed_up: &PersistentVolume) {
+/// Returns the capacity of an image that has room for these files. The inodes of XFS, of 512 bytes each, may take a quarter of it.
+pub fn capacity_for(mode: Mode, files: Size) -> u64 {
+    if mode == Mode::Block { 0 } else { files.bytes.max(files.inodes.saturating_mul(4 * 512)) }
+}
+
+/// Raises an image's capacity to that of `backed_up`, and to what its files take: a directory may have outgrown its request.
+pub fn grow_to_hold(volume: &mut PersistentVolume, backed_up: &PersistentVolume, files: Size) {
     let Some(image) = shape(volume) else { return };
-    let capacity = image.mode.capacity_for(image.capacity.max(capacity_bytes(backed_up)));
+    let least = capacity_bytes(backed_up).max(capacity_for(image.mode, files));
+    let capacity = image.mode.capacity_for(image.capacity.max(least));
     if capacity > image.capacity {
         let storage = Quantity(format!("{}Mi", capacity >> 20));
         volume.spec.get_or_insert_default().capacity = Some([("storage".to_owned(), storage)].into());
@@ -66,8 +73,19 @@ mod tests {
         ] {
             let mut restored = volume(mode, fs_type, "100Mi");
             follow_class(&mut restored, provisioner);
-            grow_to_hold(&mut restored, &volume(mode, fs_type, size));
+            grow_to_hold(&mut restored, &volume(mode, fs_type, size), Size::default());
             assert_eq!(shape(&restored).map(|image| image.capacity >> 20), mebibytes, "{mode} {provisioner:?}");
+        }
+    }
+
+    #[test]
+    fn a_directory_that_has_outgrown_its_request_fits_its_image() {
+        for (files, gibibytes) in
+            [(Size { bytes: 3 << 30, inodes: 1 }, 3), (Size { bytes: 1 << 30, inodes: 1 << 20 }, 2)]
+        {
+            let mut restored = volume("Filesystem", Some("xfs"), "1Gi");
+            grow_to_hold(&mut restored, &volume("Filesystem", None, "1Gi"), files);
+            assert_eq!(capacity_bytes(&restored) >> 30, gibibytes);
         }
     }
 

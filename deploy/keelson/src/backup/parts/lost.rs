@@ -1,21 +1,25 @@
-//! Gives the cluster's volumes their data where it is missing, on their own nodes or on others. A directory that exists stays as it is.
+//! Gives the cluster's volumes their data where it is missing, on their own nodes or on others. A copy that is in use stays as it
+//! is, and one that is left over from an earlier time is set aside.
 
 use std::collections::BTreeMap;
 
 use futures::StreamExt as _;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
 use keelson_cli::{Error, Result, output, say};
-use keelson_client::local_volumes::image_mode;
+use keelson_client::local_volumes::{image_mode, shape};
 use keelson_client::storage::volume_name;
 use keelson_client::{DeleteOptions, ListOptions, Patch, reference};
-use keelson_copier::Job;
+use keelson_copier::{Fill, Inspection, RestoreOptions, Size, Verdict};
+use keelson_objects::storage::backups::LINEAGE;
+use keelson_objects::storage::kept;
 use keelson_objects::storage::sized::{self, ROLL_BACK_TO};
+use keelson_standby::Freshness;
 use keelson_supervisor::backup::volumes::copier::Agent;
 use keelson_supervisor::backup::volumes::{Contents, Record};
 use serde_json::{Value, json};
 
 use super::target::{Target, request};
-use super::{plan, pushed};
+use super::{checks, images, plan, pushed};
 
 const PARALLEL_NODES: usize = 8;
 
@@ -46,7 +50,7 @@ pub async fn restore(target: &Target<'_>, contents: &Contents) -> Result<()> {
     if failures.is_empty() {
         return Ok(());
     }
-    Err(Error::new("the cluster runs, but not all volumes and images are restored, and their pods wait")
+    Err(Error::new("the cluster runs, but not all volumes and images are restored")
         .listing(failures)
         .hint("remove the cause and type the command again; to take them from another backup: keelson restore OTHER --volumes"))
 }
@@ -86,21 +90,11 @@ async fn one(
     let present = target.volumes.get(name);
     let recorded = target.volume_for(claim, record).await?;
     let mut volume = plan::placed(present.unwrap_or(&recorded), node, reference(claim))?;
-    if agent.run(&record.title(), &Job::Has { name: name.to_owned() }, &mut []).await? {
+    let found = agent.inspect(name, fill_on(target, node_name)).await?;
+    if found.has_copy && stays(target, record, &volume, &found)? {
         say!("{}: {node_name} has its directory, which stays as it is", record.title());
     } else {
-        target.size_image(&mut volume, record, target.home(name, record)).await?;
-        if image_mode(&volume).is_some() {
-            reset_image(target, record, &volume).await?;
-        }
-        target.set_restoring(name, true).await?;
-        if let Err(error) = target.fill(agent, &volume, record).await {
-            // The volume shows as lost again.
-            return target.set_restoring(name, false).await.and(Err(error));
-        }
-        if target.options.volumes {
-            say!("{}: delete any pod that has kept running with the lost directory", record.title());
-        }
+        write(target, agent, record, &mut volume, &found).await?;
     }
     if !present.is_some_and(|present| plan::is_same_directory(present, &volume)) {
         // A volume's node and path cannot be changed. Its claim is Lost for a moment, and then binds to the new one of that name.
@@ -114,6 +108,89 @@ async fn one(
     }
     target.set_restoring(name, false).await?;
     move_pods(target, record, node_name).await
+}
+
+/// A lost volume may fill its disk as far as it could before, unless that would erase the data of a deleted claim.
+fn fill_on(target: &Target<'_>, node: &str) -> Fill {
+    let mut volumes = target.volumes.values().filter(|it| plan::node_of(it) == Some(node)).map(|it| json!(it));
+    let has_kept = volumes.any(|volume| volume["status"]["phase"] == "Released" && kept::is_kept(&volume));
+    if has_kept { Fill::BelowErasure } else { Fill::BelowEviction }
+}
+
+/// Returns whether the copy that the node of `volume` has is the volume's data. Fails if only a person can decide that.
+fn stays(target: &Target<'_>, record: &Record, volume: &PersistentVolume, found: &Inspection) -> Result<bool> {
+    let (title, node, lineage) = (record.title(), plan::node_of(volume).unwrap_or_default(), found.lineage.as_ref());
+    let present = target.volumes.get(record.volume_name());
+    if node != target.home(record.volume_name(), record) {
+        let state = keelson_standby::Volume::of_value(&json!(present));
+        if state.standby() == Some(node) && state.freshness() == Freshness::Ahead {
+            return Ok(true);
+        }
+        let last_restore = present.and_then(|present| plan::annotation(&present.metadata, LINEAGE)?.parse().ok());
+        let verdict = Verdict::elsewhere(lineage, &target.options.copy_in(record)?.lineage(), last_restore);
+        return Ok(verdict == Verdict::Current && found.fault.is_none());
+    }
+    let remedy =
+        format!("to replace it, stop its pods and restore with --claim {title} --overwrite, which keeps that copy");
+    if let Some(fault) = &found.fault {
+        return Err(Error::new(format!("its image on {node} is damaged: {fault}")).hint(remedy));
+    }
+    let Ok(copied) = &record.copied else { return Ok(true) };
+    // Neither an earlier release nor a failover leaves a record.
+    let expects_record = copied.lineage.is_some() && image_mode(volume).is_none();
+    match Verdict::at_home(lineage, &copied.lineage()) {
+        Verdict::Behind => return Err(Error::new(format!("the copy on {node} is older than the backup")).hint(remedy)),
+        Verdict::Doubtful if lineage.is_some() || expects_record => {
+            output::warn(format_args!("Warning: {title} on {node} may not have the data of this backup; {remedy}."));
+        }
+        _ => {}
+    }
+    Ok(true)
+}
+
+/// Writes the record's data, after it has made sure of the room.
+async fn write(
+    target: &Target<'_>,
+    agent: &Agent,
+    record: &Record,
+    volume: &mut PersistentVolume,
+    found: &Inspection,
+) -> Result<()> {
+    let (name, fill) = (record.volume_name(), fill_on(target, plan::node_of(volume).unwrap_or_default()));
+    let options = RestoreOptions { displaces: found.has_copy, fill, ..target.options.for_copier(record)? };
+    // Nothing shows of the copy until it is whole, so pods need not wait for the data to be read twice.
+    let fits = |most: &Size| match shape(volume) {
+        Some(image) => images::capacity_for(image.mode, *most) <= image.capacity,
+        None => found.room.is_none_or(|room| most.fits(room)),
+    };
+    let files = match record.size().filter(fits) {
+        Some(most) => most,
+        None => checks::read_source(target.objects, record, "", target.options).await?,
+    };
+    images::grow_to_hold(volume, &record.volume, files);
+    target.require_room(volume, files, found.room, target.home(name, record)).await?;
+    if image_mode(volume).is_some() {
+        reset_image(target, record, volume).await?;
+    }
+    let lineage = options.lineage.as_ref().map(|lineage| lineage.id().to_string()).unwrap_or_default();
+    target.patch_volume(name, json!({"metadata": {"annotations": {LINEAGE: lineage}}})).await?;
+    volume.metadata.annotations.get_or_insert_default().insert(LINEAGE.to_owned(), lineage);
+    target.set_restoring(name, true).await?;
+    let error = match target.fill(agent, volume, record, options).await {
+        Ok(false) if found.has_copy => {
+            Error::new("the node has a copy that may be outdated, and runs an earlier release")
+                .hint("type `keelson upgrade` there")
+        }
+        Err(error) => error,
+        Ok(_) => {
+            if target.options.volumes {
+                say!("{}: delete any pod that has kept running with the lost directory", record.title());
+            }
+            return Ok(());
+        }
+    };
+    // The volume shows as lost again.
+    target.set_restoring(name, false).await.and(Err(error))
 }
 
 /// Withdraws what was asked of the lost image, so that no rollback replaces the restored data, and writes the new image's capacity.
@@ -136,8 +213,10 @@ async fn move_pods(target: &Target<'_>, record: &Record, node: &str) -> Result<(
         let at_once =
             DeleteOptions { grace_period_seconds: Some(0), uid: pod.metadata.uid.clone(), ..DeleteOptions::default() };
         request(&format!("delete the pod {name}"), pods.delete(&name, &at_once)).await?;
+        let managers = plan::managers_back(&pod.metadata);
         if let Some(successor) = plan::successor(pod) {
             request(&format!("create the pod {name} again"), pods.create(&successor)).await?;
+            request("restore a pod's field managers", pods.patch(&name, &managers)).await?;
         }
     }
     Ok(())

@@ -3,22 +3,21 @@
 //! A volume's directory appears only when it is whole, and no pod starts without it. Each step can be repeated, so the same command
 //! finishes a restore that was interrupted.
 
+mod checks;
 mod claim;
+mod extract;
 mod images;
 mod lost;
 mod namespace;
 mod options;
 mod plan;
 mod pushed;
+mod reservation;
 mod target;
 
-use std::os::unix::fs::MetadataExt as _;
-use std::path::Path;
-
-use keelson_cli::{Error, Result, output, say};
-use keelson_copier::{Job, TOP, UNFINISHED};
+use keelson_cli::{Error, Result, output};
 use keelson_supervisor::backup::objects::Objects;
-use keelson_supervisor::backup::volumes::{Contents, Record, Repository, Rights, copier};
+use keelson_supervisor::backup::volumes::{Contents, Record, Repository, Rights, note_verified};
 use keelson_supervisor::backup::{Shelf, workspace};
 use keelson_supervisor::cluster::Layout;
 
@@ -34,13 +33,13 @@ pub async fn restore(layout: &Layout, source: &Source, options: &Options, succee
     let objects = Objects::open(&source.shelf)?;
     let record = options.claim.as_ref().map(|claim| find(&contents, claim)).transpose()?;
     if let Some((record, directory)) = record.zip(options.to.as_ref()) {
-        return extract(&objects, record, directory, options).await;
+        return extract::extract(layout, &objects, record, directory, options).await;
     }
     let mut target = Target::connect(layout, &objects, &source.name, options).await?;
     // The schedule must not delete this backup meanwhile.
     let _alone = workspace::lock(layout)?;
     match (record, &options.namespace) {
-        (Some(record), _) => claim::restore(&target, record).await,
+        (Some(record), _) => claim::restore(&target, &backup, record).await,
         (_, Some(name)) => namespace::restore(&target, &backup, &contents, name).await,
         _ => {
             if succeeds_server {
@@ -59,31 +58,9 @@ fn find<'a>(contents: &'a Contents, claim: &str) -> Result<&'a Record> {
     })
 }
 
-async fn extract(objects: &Objects<'_>, record: &Record, directory: &Path, options: &Options) -> Result<()> {
-    let (snapshot, path) = (options.snapshot_of(record)?, options.path.clone().unwrap_or_default());
-    // A tenant's setuid programs and devices must not lie where other users of the machine reach them.
-    if directory.metadata().is_ok_and(|found| found.mode() & 0o077 != 0 || found.uid() != 0) {
-        return Err(
-            Error::new(format!("other users than root can enter {}", directory.display())).hint("name a new directory")
-        );
-    }
-    let name = Path::new(&path).file_name().and_then(|name| name.to_str()).unwrap_or(TOP).to_owned();
-    let restored = directory.join(&name);
-    let job = Job::Restore { key: record.key.clone(), snapshot, path, name, image: None };
-    let mut repository = Repository::new(objects, &record.repository, Rights::Read);
-    let is_new: bool = copier::run_here(&record.title(), &job, &mut repository, Some(directory)).await?;
-    // It stays if another restore uses it.
-    let _ = std::fs::remove_dir(directory.join(UNFINISHED));
-    if !is_new {
-        return Err(Error::new(format!("{} exists already", restored.display())).hint("name another directory"));
-    }
-    say!("Restored {}.", restored.display());
-    Ok(())
-}
-
 /// Reads all data of a backup's volumes, and fails if it is damaged or partial.
-pub async fn verify(shelf: &Shelf, contents: &Contents) -> Result<()> {
-    let (objects, mut problems) = (Objects::open(shelf)?, contents.flaws());
+pub async fn verify(layout: &Layout, shelf: &Shelf, contents: &Contents) -> Result<()> {
+    let (objects, mut problems, mut whole) = (Objects::open(shelf)?, contents.flaws(), Vec::new());
     for record in &contents.records {
         output::lines([format!("Volume:    {}", record.summary())])?;
         let Ok(copied) = &record.copied else { continue };
@@ -92,11 +69,12 @@ pub async fn verify(shelf: &Shelf, contents: &Contents) -> Result<()> {
             copied.snapshot,
             shelf.location(&record.repository)
         )])?;
-        let job = Job::Verify { key: record.key.clone(), snapshot: copied.snapshot.clone() };
-        let mut repository = Repository::new(&objects, &record.repository, Rights::Read);
-        let verified = copier::run_here::<()>(&record.title(), &job, &mut repository, None).await;
-        problems.extend(verified.err().map(|error| format!("{}: {error}", record.title())));
+        let found = find_damage(&objects, record).await.unwrap_or_else(|error| vec![error.to_string()]);
+        whole.extend((found.is_empty() && copied.flaws.is_empty()).then_some(record));
+        problems.extend(found.iter().map(|line| format!("{}: {line}", record.title())));
     }
+    // This machine need not have the cluster.
+    let _ = note_verified(layout, &whole).await;
     for saved in &contents.images {
         output::lines([format!("Image:     {}", saved.summary())])?;
         if saved.flaw.is_none() {
@@ -109,5 +87,16 @@ pub async fn verify(shelf: &Shelf, contents: &Contents) -> Result<()> {
     }
     Err(Error::new("not all volumes can be restored whole from this backup")
         .listing(problems)
-        .hint("remove the cause, and take a new backup"))
+        .hint("keep it, since --allow-partial restores all that is whole; remove the cause, and take a new backup"))
+}
+
+/// Returns a line for each damaged path, and sees to it that no later backup shares the damage.
+async fn find_damage(objects: &Objects<'_>, record: &Record) -> Result<Vec<String>> {
+    let mut lines = record.survey(objects, "").await?.damage.lines();
+    if !lines.is_empty()
+        && let Err(error) = Repository::new(objects, &record.repository, Rights::Read).retire().await
+    {
+        lines.push(format!("further backups to this location would share the damage: {error}"));
+    }
+    Ok(lines)
 }

@@ -1,6 +1,7 @@
 //! Restores a namespace: first its data into new volumes, and then its objects.
 
 use k8s_openapi::api::core::v1::{Namespace, PersistentVolumeClaim};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use keelson_cli::history::fill_namespace;
 use keelson_cli::{Error, Result, output, remote, say};
 use keelson_client::Patch;
@@ -9,8 +10,9 @@ use keelson_objects::storage::backups::RESTORING;
 use keelson_supervisor::backup::verify;
 use keelson_supervisor::backup::volumes::Contents;
 use keelson_supervisor::cluster::Layout;
-use serde_json::{Value, json};
+use serde_json::json;
 
+use super::reservation::Reservation;
 use super::target::{Target, request};
 use super::{plan, pushed};
 
@@ -20,9 +22,10 @@ pub async fn restore(target: &Target<'_>, backup: &Layout, contents: &Contents, 
     let own = objects.iter().position(|object| meta::namespace(object).is_empty());
     let earlier = objects.remove(own.ok_or_else(|| Error::new(format!("the backup has no namespace {original}")))?);
     let records = Vec::from_iter(contents.records.iter().filter(|record| record.namespace() == original));
-    records.iter().try_for_each(|record| target.options.snapshot_of(record).map(drop))?;
-    let uid = create(target, &earlier, name).await?;
-    pushed::restore_of_namespace(target, contents, original, name).await?;
+    records.iter().try_for_each(|record| target.options.copy_in(record).map(drop))?;
+    // Whoever else creates a namespace of that name cannot guess the UID, and so cannot have the Secrets put there.
+    let mark = format!("{} of {}", meta::uid(&earlier), target.backup);
+    let begun = find_begun(target, name, &mark).await?;
 
     let mut volumes = Vec::new();
     for object in objects
@@ -40,51 +43,54 @@ pub async fn restore(target: &Target<'_>, backup: &Layout, contents: &Contents, 
         };
         let mut claim = record.claim.clone();
         claim.metadata.namespace = Some(name.to_owned());
-        let (volume, agent) = target.reserve(&claim, record, target.home(earlier_volume, record)).await?;
-        target.fill(&agent, &volume, record).await?;
-        object["spec"]["volumeName"] = plan::name(&volume.metadata).into();
-        volumes.push((plan::name(&volume.metadata).to_owned(), record.claim_name()));
+        let volume = Reservation::plan(target, &claim, record, target.home(earlier_volume, record), &volumes).await?;
+        object["spec"]["volumeName"] = volume.name().into();
+        volumes.push(volume);
+    }
+
+    let earlier: ObjectMeta = serde_json::from_value(earlier["metadata"].clone())
+        .map_err(|error| Error::tried("read the backup's namespace", error))?;
+    let namespace = if let Some(begun) = begun { begun } else { create(target, &earlier, name, mark).await? };
+    let (uid, namespaces) = (namespace.metadata.uid.unwrap_or_default(), target.client.all::<Namespace>());
+    request("restore the namespace's field managers", namespaces.patch(name, &plan::managers_back(&earlier))).await?;
+    pushed::restore_of_namespace(target, contents, original, name).await?;
+    for volume in &volumes {
+        volume.create(target).await?;
+        volume.fill(target).await?;
     }
     let as_admin =
         remote::Options { kubeconfig: Some(target.layout.kubeconfig("admin")), ..remote::Options::default() };
     // One object that is refused does not keep the others from their data.
     let filled = fill_namespace(&as_admin, original, name, objects).await;
-    for (volume, claim) in &volumes {
-        if let Some(claim) =
-            request("read a claim", target.client.namespaced::<PersistentVolumeClaim>(name).find(claim)).await?
-        {
-            target.bind(volume, &claim, &uid).await?;
+    let claims = target.client.namespaced::<PersistentVolumeClaim>(name);
+    for volume in &volumes {
+        if let Some(claim) = request("read a claim", claims.find(volume.record.claim_name())).await? {
+            target.bind(volume.name(), &claim, &uid).await?;
         }
     }
     filled?;
     let finished = Patch::Merge(json!({"metadata": {"annotations": {RESTORING: null}}}));
-    request("annotate the namespace", target.client.all::<Namespace>().patch(name, &finished)).await?;
-    for (volume, _) in &volumes {
-        target.set_restoring(volume, false).await?;
+    request("annotate the namespace", namespaces.patch(name, &finished)).await?;
+    for volume in &volumes {
+        target.set_restoring(volume.name(), false).await?;
     }
     say!("Restored the namespace {name}.");
     Ok(())
 }
 
-/// Returns its UID. It may exist only if the same restore has begun it.
-async fn create(target: &Target<'_>, earlier: &Value, name: &str) -> Result<String> {
-    // Whoever else creates a namespace of that name cannot guess the UID, and so cannot have the Secrets put there.
-    let (namespaces, mark) = (target.client.all::<Namespace>(), format!("{} of {}", meta::uid(earlier), target.backup));
-    let namespace = match request("read the namespace", namespaces.find(name)).await? {
-        Some(found) if plan::annotation(&found.metadata, RESTORING) == Some(&mark) => found,
-        Some(_) => {
-            return Err(
-                Error::new(format!("the namespace {name} exists")).hint("give another name with --as, or delete it")
-            );
+/// Returns the namespace if it exists, which it may only if the same restore has begun it.
+async fn find_begun(target: &Target<'_>, name: &str, mark: &str) -> Result<Option<Namespace>> {
+    match request("read the namespace", target.client.all::<Namespace>().find(name)).await? {
+        Some(found) if plan::annotation(&found.metadata, RESTORING) != Some(mark) => {
+            Err(Error::new(format!("the namespace {name} exists")).hint("give another name with --as, or delete it"))
         }
-        None => {
-            let metadata = serde_json::from_value(earlier["metadata"].clone());
-            let mut metadata =
-                plan::inherited(metadata.map_err(|error| Error::tried("read the backup's namespace", error))?);
-            metadata.name = Some(name.to_owned());
-            metadata.annotations.get_or_insert_default().insert(RESTORING.to_owned(), mark);
-            request("create the namespace", namespaces.create(&Namespace { metadata, ..Namespace::default() })).await?
-        }
-    };
-    Ok(namespace.metadata.uid.unwrap_or_default())
+        found => Ok(found),
+    }
+}
+
+async fn create(target: &Target<'_>, earlier: &ObjectMeta, name: &str, mark: String) -> Result<Namespace> {
+    let mut metadata = ObjectMeta { name: Some(name.to_owned()), ..plan::inherited(earlier.clone()) };
+    metadata.annotations.get_or_insert_default().insert(RESTORING.to_owned(), mark);
+    let namespace = Namespace { metadata, ..Namespace::default() };
+    request("create the namespace", target.client.all::<Namespace>().create(&namespace)).await
 }

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use clap::{ArgGroup, Args};
 use keelson_cli::{Error, Result};
+use keelson_copier::{Copied, RestoreOptions};
 use keelson_supervisor::backup::volumes::Record;
 
 #[derive(Args)]
@@ -44,7 +45,7 @@ pub struct Options {
     #[arg(long = "move", value_name = "OLD=NEW", value_parser = pair, conflicts_with = "trial")]
     pub(super) moves: Vec<(String, String)>,
 
-    /// Also restore a volume whose copy lacks files, or has failed to be of one instant
+    /// Also restore a volume whose copy lacks files, has damaged ones, or has failed to be of one instant
     #[arg(long)]
     pub allow_partial: bool,
 }
@@ -60,9 +61,16 @@ impl Options {
         self.volumes || self.namespace.is_some() || self.claim.is_some()
     }
 
-    pub(super) fn snapshot_of(&self, record: &Record) -> Result<String> {
+    /// Returns the options with which a node restores this copy as a volume, which begins a new lineage.
+    pub(super) fn for_copier(&self, record: &Record) -> Result<RestoreOptions> {
+        let lineage = Some(self.copy_in(record)?.lineage().branch(rand::random()));
+        Ok(RestoreOptions { lineage, skips_damage: self.allow_partial, ..RestoreOptions::default() })
+    }
+
+    /// Fails unless the record has a copy that the user accepts.
+    pub(super) fn copy_in<'a>(&self, record: &'a Record) -> Result<&'a Copied> {
         let hint = match &record.copied {
-            Ok(copied) if copied.flaws.is_empty() || self.allow_partial => return Ok(copied.snapshot.clone()),
+            Ok(copied) if copied.flaws.is_empty() || self.allow_partial => return Ok(copied),
             Ok(_) => "restore it from an earlier backup, or add --allow-partial",
             Err(_) => "restore it from an earlier backup",
         };

@@ -3,14 +3,16 @@
 use k8s_openapi::api::core::v1::{Node, ObjectReference, PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use keelson_cli::{Error, Result};
+use keelson_client::Patch;
 pub use keelson_client::local_volumes::node_of;
 use keelson_client::local_volumes::{affinity, image_mode, path_on};
 use keelson_client::storage::claim_behind;
-use keelson_objects::storage::backups::{LAST_BACKUP, RESTORING};
+use keelson_objects::storage::backups::{LAST_BACKUP, LINEAGE, READ_BACK, RESTORING};
 use keelson_objects::storage::directories::{CREATE, NODE};
 use keelson_objects::storage::kept::UNDELETED_FROM;
 use keelson_objects::storage::sized::{self, OPERATION_FAILURE, ROLL_BACK_TO, SOURCE_NODE};
 use keelson_objects::storage::{BIND_COMPLETED, BOUND_BY_CONTROLLER, PROVISIONER, SELECTED_NODE, moves};
+use serde_json::json;
 
 pub fn name(metadata: &ObjectMeta) -> &str {
     metadata.name.as_deref().unwrap_or_default()
@@ -23,6 +25,14 @@ pub fn annotation<'a>(metadata: &'a ObjectMeta, key: &str) -> Option<&'a str> {
 /// Returns what a new object can take over from an earlier one.
 pub fn inherited(ObjectMeta { name, namespace, labels, annotations, .. }: ObjectMeta) -> ObjectMeta {
     ObjectMeta { name, namespace, labels, annotations, ..ObjectMeta::default() }
+}
+
+/// Returns the patch that gives the fields of an object that was created again back to their `earlier` managers. Otherwise Helm's next
+/// upgrade would conflict with `keelson`.
+pub fn managers_back(earlier: &ObjectMeta) -> Patch {
+    let entries = earlier.managed_fields.iter().flatten().filter(|entry| entry.subresource.is_none());
+    // An empty list leaves the managers as they are.
+    Patch::Merge(json!({"metadata": {"managedFields": Vec::from_iter(entries)}}))
 }
 
 /// Returns a volume like `earlier` whose directory is on `node`, and is never created empty.
@@ -59,7 +69,7 @@ pub fn reservation(claim: &PersistentVolumeClaim) -> ObjectReference {
 /// Makes `volume` one that fits a claim which does not exist yet, and that waits for the data of `backup`.
 pub fn fit(volume: &mut PersistentVolume, claim: &PersistentVolumeClaim, backup: &str) {
     let annotations = volume.metadata.annotations.get_or_insert_default();
-    annotations.retain(|key, _| ![LAST_BACKUP, BOUND_BY_CONTROLLER].contains(&key.as_str()));
+    annotations.retain(|key, _| ![LAST_BACKUP, LINEAGE, READ_BACK, BOUND_BY_CONTROLLER].contains(&key.as_str()));
     annotations.insert(RESTORING.to_owned(), backup.to_owned());
     let (spec, asked) = (volume.spec.get_or_insert_default(), claim.spec.clone().unwrap_or_default());
     spec.capacity = asked.resources.and_then(|resources| resources.requests);

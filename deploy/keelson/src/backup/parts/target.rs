@@ -10,7 +10,7 @@ use keelson_cli::{Error, Result, in_time, retry, say};
 use keelson_client::local_volumes::shape;
 use keelson_client::storage::{claim_of, class_of_claim, volume_name};
 use keelson_client::{Client, ListOptions, Patch, reference};
-use keelson_copier::Job;
+use keelson_copier::{Job, Reply, RestoreOptions, Restored, Size};
 use keelson_objects::storage::backups::RESTORING;
 use keelson_objects::storage::kept::{self, OWNER};
 use keelson_objects::storage::moves;
@@ -22,7 +22,7 @@ use keelson_supervisor::cluster::{Cluster, Layout};
 use serde_json::{Value, json};
 
 use super::options::Options;
-use super::{images, plan};
+use super::{checks, images, plan};
 use crate::backup::trial;
 use crate::volume::room;
 
@@ -98,7 +98,10 @@ impl<'a> Target<'a> {
         // A worker that has not heard of the restore yet accepts the connection, and rejects the certificate only afterwards.
         let try_a_job = async || {
             let (node, agent) = self.reach_now(name).await?;
-            agent.run::<bool>(name, &Job::Has { name: String::new() }, &mut []).await.map(|_| (node, agent))
+            agent
+                .run::<bool>(name, &Job::Has { name: String::new(), inspect: None }, &mut [])
+                .await
+                .map(|_| (node, agent))
         };
         if let Ok(reached) = try_a_job().await {
             return Ok(reached);
@@ -127,15 +130,32 @@ impl<'a> Target<'a> {
             .filter(|to| self.nodes.contains(to) || !self.moves.contains_key(to)))
     }
 
-    /// Gives the volume its directory or image with the record's data, unless it has one.
-    pub async fn fill(&self, agent: &Agent, volume: &PersistentVolume, record: &Record) -> Result<()> {
-        let (name, snapshot) = (plan::name(&volume.metadata).to_owned(), self.options.snapshot_of(record)?);
-        let job = Job::Restore { key: record.key.clone(), snapshot, path: String::new(), name, image: shape(volume) };
-        agent
-            .run::<bool>(&record.title(), &job, &mut [Repository::new(self.objects, &record.repository, Rights::Read)])
-            .await?;
-        say!("{}: restored on {}", record.title(), plan::node_of(volume).unwrap_or_default());
-        Ok(())
+    /// Gives the volume its directory or image with the record's data. Returns false if it has one already.
+    pub async fn fill(
+        &self,
+        agent: &Agent,
+        volume: &PersistentVolume,
+        record: &Record,
+        options: RestoreOptions,
+    ) -> Result<bool> {
+        let (name, snapshot) =
+            (plan::name(&volume.metadata).to_owned(), self.options.copy_in(record)?.snapshot.clone());
+        let (key, title, node) = (record.key.clone(), record.title(), plan::node_of(volume).unwrap_or_default());
+        let job =
+            Job::Restore { key, snapshot, path: String::new(), name, image: shape(volume), options: Some(options) };
+        let repository = Repository::new(self.objects, &record.repository, Rights::Read);
+        let restored = match agent.run(&title, &job, &mut [repository]).await? {
+            Reply::Earlier(is_new) => Restored { is_new, ..Restored::default() },
+            Reply::Full(restored) => restored,
+        };
+        for path in &restored.set_aside {
+            say!("{title}: {node} had a copy from an earlier time, which is set aside in {path}");
+        }
+        record.warn_of_shortcomings(&restored.damage);
+        if restored.is_new {
+            say!("{title}: restored on {node}");
+        }
+        Ok(restored.is_new)
     }
 
     pub async fn patch_volume(&self, name: &str, patch: Value) -> Result<()> {
@@ -203,36 +223,19 @@ impl<'a> Target<'a> {
         Ok(volume)
     }
 
-    /// Makes an image large enough for the record's data, and fails unless its node has room for it. A directory stays as it is.
-    pub async fn size_image(&self, volume: &mut PersistentVolume, record: &Record, home: &str) -> Result<()> {
-        images::grow_to_hold(volume, &record.volume);
-        let Some((image, node)) = shape(volume).zip(plan::node_of(volume)) else { return Ok(()) };
-        let remedy = format!("remove the cause, or choose another node with --move {home}=NODE");
-        room::require(&self.client, node, plan::name(&volume.metadata), image, &remedy).await
-    }
-
-    /// Returns a new volume that is reserved for `claim`, and the agent of its node.
-    pub async fn reserve(
+    /// Fails unless the volume's node has `room` for what is `needed`, and for an image also has not promised that to other volumes.
+    pub async fn require_room(
         &self,
-        claim: &PersistentVolumeClaim,
-        record: &Record,
+        volume: &PersistentVolume,
+        needed: Size,
+        room: Option<Size>,
         home: &str,
-    ) -> Result<(PersistentVolume, Agent)> {
-        if let Some(volume) = self.reserved_for(claim)? {
-            let give_up = format!(
-                "start it, or give this restore up: kubectl delete pv {} --wait=false",
-                plan::name(&volume.metadata)
-            );
-            let (_, agent) =
-                self.reach(plan::node_of(volume).unwrap_or_default()).await.map_err(|error| error.hint(give_up))?;
-            return Ok((volume.clone(), agent));
+    ) -> Result<()> {
+        let node = plan::node_of(volume).unwrap_or_default();
+        let remedy = format!("remove the cause, or choose another node with --move {home}=NODE");
+        if let Some(image) = shape(volume) {
+            room::require(&self.client, node, plan::name(&volume.metadata), image, &remedy).await?;
         }
-        let mut volume = self.volume_for(claim, record).await?;
-        let (node, agent) = self.reach(self.destination(home)).await?;
-        volume.metadata.name = Some(format!("restored-{:016x}", rand::random::<u64>()));
-        plan::fit(&mut volume, claim, self.backup);
-        let mut volume = plan::placed(&volume, &node, plan::reservation(claim))?;
-        self.size_image(&mut volume, record, home).await?;
-        Ok((request("create a volume", self.client.all::<PersistentVolume>().create(&volume)).await?, agent))
+        checks::require_room(node, needed, room).map_err(|error| error.hint(remedy))
     }
 }

@@ -132,7 +132,7 @@ impl Bucket {
 
     /// The names below the prefix that begin so.
     pub async fn names(&self, beginning: &str) -> Result<Vec<String>> {
-        let files = Session::open(self)?.beginning_with(beginning).await?;
+        let files = Session::open(self)?.beginning_with(beginning, Some("/")).await?;
         Ok(files.into_iter().map(|(name, _)| name).filter(|name| !name.contains('/')).collect())
     }
 

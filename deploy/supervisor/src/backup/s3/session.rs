@@ -40,14 +40,18 @@ impl Session<'_> {
         self.builder()?.build().map_err(self.bucket.failed("use"))
     }
 
-    /// Returns the paths and sizes of all files that begin so.
-    pub(super) async fn beginning_with(&self, beginning: &str) -> Result<Vec<(String, u64)>> {
-        let objects = self.pages(beginning, None).await?.into_iter().flat_map(|page| page.objects);
+    /// Returns the paths and sizes of the files that begin so, and have no `delimiter` after that.
+    pub(super) async fn beginning_with(
+        &self,
+        beginning: &str,
+        delimiter: Option<&'static str>,
+    ) -> Result<Vec<(String, u64)>> {
+        let objects = self.pages(beginning, delimiter).await?.into_iter().flat_map(|page| page.objects);
         Ok(objects.filter_map(|object| Some((self.relative(object.location.as_ref())?, object.size))).collect())
     }
 
     pub async fn list(&self, name: &str) -> Result<Vec<(String, u64)>> {
-        let mut files = self.beginning_with(name).await?;
+        let mut files = self.beginning_with(name, None).await?;
         files.retain(|(path, _)| path.strip_prefix(name).is_some_and(|rest| rest.is_empty() || rest.starts_with('/')));
         Ok(files)
     }
@@ -79,9 +83,14 @@ impl Session<'_> {
             .hint("give the backups a prefix of their own"))
     }
 
+    /// Returns nothing for a range that lies beyond the end, as a file on a disk does.
     pub async fn read(&self, name: &str, range: Range<u64>) -> Result<Vec<u8>> {
-        let content = self.client()?.get_range(&self.bucket.key(name)?, range).await;
-        content.map(Vec::from).map_err(self.bucket.failed(&format!("download {name} from")))
+        let (client, key, start) = (self.client()?, self.bucket.key(name)?, range.start);
+        match client.get_range(&key, range).await {
+            // Servers respond with 416 or in other ways, and the library does not tell the status.
+            Err(_) if client.head(&key).await.is_ok_and(|found| found.size <= start) => Ok(Vec::new()),
+            content => content.map(Vec::from).map_err(self.bucket.failed(&format!("download {name} from"))),
+        }
     }
 
     pub async fn write(&self, name: &str, body: Bytes) -> Result<()> {

@@ -171,3 +171,11 @@ async fn checksums_are_signed_and_are_those_that_the_service_takes() -> Result<(
     assert_eq!(checksums_of(&requests), ["", "content-md5", "", "x-amz-checksum-algorithm", both, both, ""]);
     Ok(())
 }
+
+#[tokio::test]
+async fn a_read_beyond_the_end_returns_nothing() -> Result<()> {
+    let bucket = stored(&server(&[(416, ""), (200, ""), (416, ""), (200, "longer")]).0);
+    assert_eq!(Session::open(&bucket)?.read("empty", 0..9).await?, b"");
+    assert!(Session::open(&bucket)?.read("other", 0..9).await.is_err());
+    Ok(())
+}

@@ -108,7 +108,14 @@ mod tests {
         metadata.as_object_mut().unwrap().entry("namespace").or_insert("shop".into());
         let volume = json!({"metadata": {"labels": {NODE: node}, "annotations": {PROVISIONED_BY: PROVISIONER}}, "spec": {"claimRef": {"uid": name}}});
         let (volume, claim) = (from_value(volume).unwrap(), from_value(json!({"metadata": metadata})).unwrap());
-        Record { volume, claim, repository: String::new(), key: Key(String::new()), copied: Err(String::new()) }
+        Record {
+            volume,
+            claim,
+            repository: String::new(),
+            key: Key(String::new()),
+            copied: Err(String::new()),
+            read_back: None,
+        }
     }
 
     #[test]

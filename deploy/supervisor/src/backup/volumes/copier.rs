@@ -10,7 +10,7 @@ use futures::{StreamExt as _, TryStreamExt as _};
 use k8s_openapi::api::core::v1::Node;
 use keelson_cli::output::size;
 use keelson_cli::{Error, Result, in_time, say};
-use keelson_copier::{ARGUMENT, Job, Message, Response, frame};
+use keelson_copier::{ARGUMENT, Fill, Inspection, Job, Message, Reply, Response, frame};
 use keelson_tls::Bundle;
 use keelson_wire::volumes::Piece;
 use keelson_wire::volumes::volumes_client::VolumesClient;
@@ -53,6 +53,14 @@ impl Agent {
         let endpoint = endpoint.http2_keep_alive_interval(KEEP_ALIVE);
         let connected = async { endpoint.connect().await.map_err(|error| deepest_cause(&error)) };
         in_time(&what, CONNECT_TIMEOUT, connected).await.map(Agent)
+    }
+
+    /// An agent of an earlier release tells only whether it has a copy.
+    pub async fn inspect(&self, volume: &str, fill: Fill) -> Result<Inspection> {
+        Ok(match self.run(volume, &Job::Has { name: volume.to_owned(), inspect: Some(fill) }, &mut []).await? {
+            Reply::Earlier(has_copy) => Inspection { has_copy, ..Inspection::default() },
+            Reply::Full(inspection) => inspection,
+        })
     }
 
     /// `title` begins the lines of progress.

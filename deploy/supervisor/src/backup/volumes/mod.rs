@@ -2,16 +2,20 @@
 //!
 //! Nodes read and write the volumes, in [copiers](keelson_copier). Only this side touches the directory or the bucket.
 
+mod annotations;
 mod choice;
 pub mod copier;
 mod expiry;
 pub mod pushed;
+mod read_back;
 mod record;
 mod repository;
 mod series;
 mod take;
 
+pub use annotations::note_verified;
 pub use expiry::expire;
+pub use read_back::read_back;
 pub use record::{Contents, Record};
 pub use repository::{Repository, Rights};
 pub use series::Series;

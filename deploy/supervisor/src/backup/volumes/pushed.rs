@@ -17,6 +17,7 @@ use keelson_images::protocol::CHUNK_BYTES;
 use keelson_images::{Blob, Hasher, Image, Walk, catalog};
 use serde::{Deserialize, Serialize};
 
+use super::repository::DAMAGED;
 use super::series::Series;
 use crate::api;
 use crate::backup::objects::Objects;
@@ -118,18 +119,19 @@ impl SavedImage {
         Ok(())
     }
 
-    /// Reads all that a restore would read.
+    /// Reads all that a restore would read. A damaged blob is marked, so that the next backup copies it again.
     pub async fn verify(&self, objects: &Objects<'_>) -> Result<()> {
         let compare = async |blob: &Blob| {
             let mut hasher = Hasher::default();
             for offset in offsets(blob) {
-                hasher.update(&self.read(objects, blob, offset).await?);
+                hasher.update(&self.chunk(objects, blob, offset).await?.unwrap_or_default());
             }
             if hasher.finish() == blob.digest {
-                Ok(())
-            } else {
-                Err(Error::new(format!("{} is damaged", self.path(blob))))
+                return Ok(());
             }
+            // The backup may be read-only here, and the error is the same.
+            let _ = objects.write(&self.damage_mark(blob), Vec::new()).await;
+            Err(Error::new(format!("{} is damaged", self.path(blob))))
         };
         self.for_each_blob(objects, compare).await.map(drop)
     }
@@ -139,7 +141,7 @@ impl SavedImage {
         let api = Api { remote, namespace: &self.image.namespace };
         let copy_if_missing = async |blob: &Blob| {
             let chunks = Vec::from_iter(offsets(blob).map(|offset| self.chunk_path(blob, offset)));
-            if chunks.iter().all(|chunk| stored.contains(chunk)) {
+            if !stored.remove(&self.damage_mark(blob)) && chunks.iter().all(|chunk| stored.contains(chunk)) {
                 return Ok(());
             }
             // An earlier last chunk must not vouch for the chunks of a copy that then fails.
@@ -190,11 +192,19 @@ impl SavedImage {
 
     /// Returns the bytes from `offset` to the end of their chunk.
     async fn read(&self, objects: &Objects<'_>, blob: &Blob, offset: u64) -> Result<Vec<u8>> {
-        let (path, mut chunk) = (self.chunk_path(blob, offset), Vec::new());
-        seal::open(&objects.read(&path, None).await?[..], &mut chunk, &self.key.0).map_err(|_| {
-            Error::new(format!("{path} is damaged")).hint("delete it, and the next backup copies it again")
-        })?;
+        let damaged = || Error::new(format!("{} is damaged", self.chunk_path(blob, offset)));
+        let mut chunk = self.chunk(objects, blob, offset).await?.ok_or_else(damaged)?;
         Ok(chunk.split_off(chunk.len().min((offset % CHUNK_BYTES) as usize)))
+    }
+
+    /// Returns the chunk that has this offset, or `None` if it is damaged.
+    async fn chunk(&self, objects: &Objects<'_>, blob: &Blob, offset: u64) -> Result<Option<Vec<u8>>> {
+        let (sealed, mut chunk) = (objects.read(&self.chunk_path(blob, offset), None).await?, Vec::new());
+        Ok(seal::open(&sealed[..], &mut chunk, &self.key.0).is_ok().then_some(chunk))
+    }
+
+    fn damage_mark(&self, blob: &Blob) -> String {
+        format!("{}/{DAMAGED}", self.path(blob))
     }
 
     /// The name does not tell the digest, by which anybody could recognize a public layer.

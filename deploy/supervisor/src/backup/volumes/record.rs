@@ -2,14 +2,19 @@
 
 use std::path::Path;
 
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
-use keelson_cli::output::size;
+use keelson_cli::output::{size, warn};
 use keelson_cli::{Error, Result};
-use keelson_copier::{Consistency, Copied, Key};
+use keelson_copier::{Consistency, Copied, Damage, Job, Key, Size, Survey};
 use keelson_objects::storage::directories::NODE;
 use serde::{Deserialize, Serialize};
 
+use super::copier::run_here;
 use super::pushed::SavedImage;
+use super::repository::{Repository, Rights};
+use crate::backup::objects::Objects;
+use crate::backup::retention::{SavedCopy, Summary, Volume};
 use crate::files;
 
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -20,6 +25,8 @@ pub struct Contents {
     pub images: Vec<SavedImage>,
     /// Why the data of other volumes is not in the backup, in a sentence for each reason.
     pub left_out: Vec<String>,
+    /// See [`Summary::last_copies`]. Only scheduled backups have it.
+    pub last_copies: Option<Vec<String>>,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -30,6 +37,9 @@ pub struct Record {
     pub repository: String,
     pub key: Key,
     pub copied: Result<Copied, String>,
+    /// The time since which the schedule that is taking it has read all of it back.
+    #[serde(skip)]
+    pub read_back: Option<Timestamp>,
 }
 
 impl Contents {
@@ -44,6 +54,25 @@ impl Contents {
         }
         serde_json::from_slice(&files::read(&file)?)
             .map_err(|error| Error::tried("read the backup's list of volumes", error))
+    }
+
+    pub fn summary(&self, cluster: String, store: u64) -> Summary {
+        let copy = |it: &Copied| SavedCopy {
+            snapshot: it.snapshot.clone(),
+            lineage: it.lineage(),
+            is_whole: it.flaws.is_empty(),
+        };
+        let volume = |record: &Record| Volume {
+            name: record.volume_name().to_owned(),
+            claim: record.title(),
+            copy: record.copied.as_ref().ok().map(copy),
+        };
+        Summary {
+            cluster,
+            store,
+            volumes: self.records.iter().map(volume).collect(),
+            last_copies: self.last_copies.clone(),
+        }
     }
 
     pub fn has_data(&self) -> bool {
@@ -84,6 +113,35 @@ impl Record {
 
     pub fn flaws(&self) -> &[String] {
         self.copied.as_ref().map_or_else(std::slice::from_ref, |copied| &copied.flaws)
+    }
+
+    pub fn add_flaw(&mut self, flaw: String) {
+        if let Ok(copied) = &mut self.copied {
+            copied.flaws.push(flaw);
+        }
+    }
+
+    /// See [`Copied::size`].
+    pub fn size(&self) -> Option<Size> {
+        self.copied.as_ref().ok()?.size
+    }
+
+    /// Reads all of `path` in the copy, on this machine.
+    pub async fn survey(&self, objects: &Objects<'_>, path: &str) -> Result<Survey> {
+        let snapshot = self.copied.as_ref().map_err(Error::new)?.snapshot.clone();
+        let job = Job::Verify { key: self.key.clone(), snapshot, path: path.to_owned() };
+        let title = format!("Reading {}", self.title());
+        run_here(&title, &job, &mut Repository::new(objects, &self.repository, Rights::Read), None).await
+    }
+
+    /// Tells the user in what a restored copy differs from the volume as it was.
+    pub fn warn_of_shortcomings(&self, damage: &Damage) {
+        let title = self.title();
+        if self.copied.as_ref().is_ok_and(|copied| !copied.is_of_one_instant()) {
+            warn(format_args!("Warning: {title} is not of one instant, so a database in it may be inconsistent."));
+        }
+        self.flaws().iter().for_each(|flaw| warn(format_args!("Warning: the backup of {title} is partial: {flaw}")));
+        damage.lines().iter().for_each(|line| warn(format_args!("Warning: {title} lacks {line}")));
     }
 
     pub fn summary(&self) -> String {

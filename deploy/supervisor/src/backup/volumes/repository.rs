@@ -8,6 +8,11 @@ use keelson_copier::{File, Kind, Request};
 
 use crate::backup::objects::Objects;
 
+/// A file of this name marks a repository, or the blob of an image, in which damage has been found.
+pub const DAMAGED: &str = "damaged";
+/// A pack ends in its header's nonce, tag and length. The library fails at a shorter one, which has no data.
+const MIN_PACK_BYTES: u64 = 36;
+
 #[derive(Clone, Copy, PartialEq, PartialOrd)]
 pub enum Rights {
     /// It reads all but the key files, with which a node could guess at the passphrase.
@@ -72,12 +77,11 @@ impl<'a> Repository<'a> {
             }
             Request::Read(file, range) => {
                 let name = self.name(&file)?;
-                content = self.objects.read(&name, range).await?;
-                if file.kind == Kind::Index && !is_named_by_hash(&file, &content) {
-                    return Err(
-                        Error::new(format!("{name} is damaged")).hint("delete it: the packs have all that it says")
-                    );
-                }
+                content = match self.objects.read(&name, range).await {
+                    // A lost pack costs the files in it, and does not end the job.
+                    Err(_) if file.kind == Kind::Pack && self.is_lost(&name).await? => Vec::new(),
+                    content => content?,
+                };
             }
             Request::Write(file) => {
                 self.objects.write(&self.name(&file)?, payload).await?;
@@ -86,6 +90,31 @@ impl<'a> Repository<'a> {
             Request::Remove(file) => self.objects.remove(&self.name(&file)?).await?,
         }
         Ok((files, content))
+    }
+
+    /// Returns true if the file is gone from a repository that is still there.
+    async fn is_lost(&self, name: &str) -> Result<bool> {
+        Ok(self.objects.list(name).await?.is_empty() && !self.list(Kind::Config).await?.is_empty())
+    }
+
+    pub async fn is_intact(&self, pack: &str) -> Result<bool> {
+        let file = File { kind: Kind::Pack, id: pack.to_owned() };
+        Ok(is_named_by_hash(&file, &self.objects.read(&self.name(&file)?, Some(0..u64::MAX)).await?))
+    }
+
+    /// Makes the next backup begin another repository. It would share the damaged data in this one, which earlier backups need as it is.
+    pub async fn retire(&self) -> Result<()> {
+        self.objects.write(&format!("{}/{DAMAGED}", self.path), Vec::new()).await
+    }
+
+    /// Returns the path of the repository that takes a volume's backups: `first`, or its successor `first~NUMBER`.
+    pub async fn current(objects: &Objects<'_>, existing: &[String], first: &str) -> Result<String> {
+        let path = |number: u32| if number == 1 { first.to_owned() } else { format!("{first}~{number}") };
+        let numbers =
+            existing.iter().filter_map(|path| path.strip_prefix(first)?.strip_prefix('~')?.parse::<u32>().ok());
+        let latest = numbers.max().unwrap_or(1);
+        let is_retired = !objects.list(&format!("{}/{DAMAGED}", path(latest))).await?.is_empty();
+        Ok(path(latest.saturating_add(is_retired.into())))
     }
 
     fn name(&self, File { kind, id }: &File) -> Result<String> {
@@ -105,7 +134,11 @@ impl<'a> Repository<'a> {
             let file = File { kind, id };
             (self.name(&file).ok()? == name).then_some((file.id, size))
         };
-        Ok(files.into_iter().filter_map(with_id).collect())
+        Ok(files
+            .into_iter()
+            .filter(|(_, size)| kind != Kind::Pack || *size >= MIN_PACK_BYTES)
+            .filter_map(with_id)
+            .collect())
     }
 
     /// `restic prune` does not know of a backup that is under way, and deletes the packs that no snapshot names yet.
@@ -123,6 +156,8 @@ mod tests {
     use super::*;
     use crate::backup::Shelf;
 
+    const DATA: &str = "enough bytes for the header of a pack";
+
     fn file(kind: Kind, content: &str) -> File {
         File { kind, id: hex::encode(digest::digest(&digest::SHA256, content.as_bytes())) }
     }
@@ -137,11 +172,11 @@ mod tests {
         own.serve(Request::Write(file(Kind::Key, "key")), "key".into()).await.unwrap();
         own.rights = Rights::Append;
         for kind in [Kind::Pack, Kind::Index] {
-            own.serve(Request::Write(file(kind, "data")), "data".into()).await.unwrap();
+            own.serve(Request::Write(file(kind, DATA)), DATA.into()).await.unwrap();
         }
         let forbidden = [
-            Request::Remove(file(Kind::Pack, "data")),
-            Request::Write(file(Kind::Pack, "data")),
+            Request::Remove(file(Kind::Pack, DATA)),
+            Request::Write(file(Kind::Pack, DATA)),
             Request::Write(file(Kind::Config, "new")),
             Request::Write(file(Kind::Key, "new")),
             Request::List(Kind::Key),
@@ -154,18 +189,31 @@ mod tests {
         own.rights = Rights::Read;
         assert!(own.serve(Request::Write(file(Kind::Pack, "new")), "new".into()).await.is_err());
         assert_eq!(
-            own.serve(Request::Read(file(Kind::Pack, "data"), Some(1..99)), Vec::new()).await.unwrap().1,
-            b"ata"
-        );
-
-        let index = file(Kind::Index, "data");
-        objects.write(&own.name(&index).unwrap(), "date".into()).await.unwrap();
-        assert!(
-            own.serve(Request::Read(index, None), Vec::new()).await.unwrap_err().to_string().contains("is damaged")
+            own.serve(Request::Read(file(Kind::Pack, DATA), Some(1..99)), Vec::new()).await.unwrap().1,
+            DATA.as_bytes()[1..]
         );
 
         own.require_known_packs().await.unwrap();
         std::fs::remove_dir_all(directory.path().join("own/data")).unwrap();
         assert!(own.require_known_packs().await.is_err());
+    }
+
+    #[tokio::test]
+    async fn empty_and_lost_packs_end_no_job_and_a_retired_repository_gets_a_successor() -> Result<()> {
+        let directory = tempfile::tempdir().unwrap();
+        let objects = Objects::Directory(directory.path());
+        let mut own = Repository::new(&objects, "own", Rights::All);
+        let read_lost = || Request::Read(file(Kind::Pack, "lost"), Some(0..9));
+        assert!(own.serve(read_lost(), Vec::new()).await.is_err());
+        for kind in [Kind::Config, Kind::Pack] {
+            own.serve(Request::Write(file(kind, DATA)), Vec::new()).await?;
+        }
+        assert!(own.list(Kind::Pack).await?.is_empty() && own.serve(read_lost(), Vec::new()).await?.1.is_empty());
+
+        assert_eq!(Repository::current(&objects, &[], "own").await?, "own");
+        own.retire().await?;
+        assert_eq!(Repository::current(&objects, &[], "own").await?, "own~2");
+        assert_eq!(Repository::current(&objects, &["own~3".into()], "own").await?, "own~3");
+        Ok(())
     }
 }

@@ -1,16 +1,15 @@
 //! Has all nodes copy their volumes. What fails for one volume goes into its record, and the others are copied all the same.
 
-use std::collections::{BTreeMap, HashSet};
-use std::time::Duration;
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::time::{Duration, Instant};
 
 use futures::StreamExt as _;
 use k8s_openapi::api::core::v1::{Namespace, Node, PersistentVolume, PersistentVolumeClaim, Pod};
-use keelson_cli::{Error, Result, in_time, output, say};
-use keelson_client::{Client, ListOptions, Patch};
+use keelson_cli::{Error, Result, in_time, say};
+use keelson_client::{Client, ListOptions};
 use keelson_copier::{Copied, Job, Source};
-use keelson_objects::storage::backups::LAST_BACKUP;
+use keelson_objects::storage::moves;
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 
 use super::choice::{self, Choice};
 use super::copier::{Agent, run_here};
@@ -26,6 +25,11 @@ const PARALLEL_NODES: usize = 4;
 const API_TIMEOUT: Duration = Duration::from_secs(60);
 /// A backup without volumes needs no API server, and does not wait long for one.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(3);
+/// For so long, a backup waits for a volume that is between two nodes.
+const MOVE_TIMEOUT: Duration = Duration::from_secs(300);
+const MOVE_POLL: Duration = Duration::from_secs(1);
+/// A volume's new node takes a moment to give the copy its name.
+const ATTEMPTS_AFTER_MOVE: usize = 3;
 
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub struct Settings {
@@ -82,16 +86,17 @@ pub async fn take(
 ) -> Result<Contents> {
     let taking =
         Taking { layout, client: api::client(layout)?, objects, series, tag, max_pause, preparing: Default::default() };
-    let mut by_node: BTreeMap<String, Vec<Record>> = BTreeMap::new();
+    let (existing, mut records) = (objects.directories(&series.path).await?, Vec::new());
     for (volume, claim) in choose(&taking.client, API_TIMEOUT).await?.wanted {
         let names = [&claim.metadata.namespace, &claim.metadata.name, &volume.metadata.name]
             .map(|it| it.as_deref().unwrap_or_default());
-        let repository = series.repository(names[0], names[1], names[2]);
-        let record = Record { key: series.key(&repository), repository, volume, claim, copied: Err(String::new()) };
-        by_node.entry(record.node().to_owned()).or_default().push(record);
+        let repository =
+            Repository::current(objects, &existing, &series.repository(names[0], names[1], names[2])).await?;
+        let key = series.key(&repository);
+        records.push(Record { key, repository, volume, claim, copied: Err(String::new()), read_back: None });
     }
-    let nodes = futures::stream::iter(by_node).map(|(node, records)| taking.of_node(node, records));
-    let mut records = nodes.buffer_unordered(PARALLEL_NODES).concat().await;
+    let mut records = taking.of_all_nodes(records).await;
+    taking.follow_moves(&mut records).await?;
     records.sort_by_key(Record::title);
     let images = super::pushed::take(layout, objects, series, tag).await?;
 
@@ -101,10 +106,67 @@ pub async fn take(
     records.retain(|record| record.flaws().is_empty() || still_wanted.contains(&record.volume.metadata.name));
     let recorded: HashSet<_> = records.iter().map(|record| &record.volume.metadata.name).collect();
     after.wanted.retain(|(volume, _)| !recorded.contains(&volume.metadata.name));
-    Ok(Contents { records, images, left_out: sentences(after, "they were created during the backup") })
+    Ok(Contents {
+        records,
+        images,
+        left_out: sentences(after, "they were created during the backup"),
+        last_copies: None,
+    })
 }
 
 impl Taking<'_> {
+    async fn of_all_nodes(&self, records: Vec<Record>) -> Vec<Record> {
+        let mut by_node: BTreeMap<String, Vec<Record>> = BTreeMap::new();
+        for record in records {
+            by_node.entry(record.node().to_owned()).or_default().push(record);
+        }
+        let nodes = futures::stream::iter(by_node).map(|(node, records)| self.of_node(node, records));
+        nodes.buffer_unordered(PARALLEL_NODES).concat().await
+    }
+
+    /// Copies those volumes again that have failed because they have gone to another node.
+    async fn follow_moves(&self, records: &mut Vec<Record>) -> Result<()> {
+        let state = |volume: &PersistentVolume| moves::State::of(&volume.metadata.annotations);
+        let mut moved = HashSet::new();
+        for _ in 0..ATTEMPTS_AFTER_MOVE {
+            let mut present = self.failed_volumes(records).await?;
+            let deadline = Instant::now() + MOVE_TIMEOUT;
+            while present.values().any(|volume| state(volume).holds_pods()) && Instant::now() < deadline {
+                tokio::time::sleep(MOVE_POLL).await;
+                present = self.failed_volumes(records).await?;
+            }
+            let mut again = Vec::new();
+            for record in std::mem::take(records) {
+                let volume = present.remove(record.volume_name());
+                if volume
+                    .as_ref()
+                    .is_some_and(|volume| state(volume).generation() != state(&record.volume).generation())
+                {
+                    moved.insert(record.title());
+                }
+                match volume.filter(|_| moved.contains(&record.title())) {
+                    Some(volume) => again.push(Record { volume, ..record }),
+                    None => records.push(record),
+                }
+            }
+            if again.is_empty() {
+                break;
+            }
+            tokio::time::sleep(MOVE_POLL).await;
+            records.extend(self.of_all_nodes(again).await);
+        }
+        Ok(())
+    }
+
+    /// Returns the volumes of the records without a whole copy as they are now, by their names.
+    async fn failed_volumes(&self, records: &[Record]) -> Result<HashMap<String, PersistentVolume>> {
+        let failed: HashSet<_> =
+            records.iter().filter(|record| !record.flaws().is_empty()).map(Record::volume_name).collect();
+        let wanted = if failed.is_empty() { Vec::new() } else { choose(&self.client, API_TIMEOUT).await?.wanted };
+        let named = wanted.into_iter().filter_map(|(volume, _)| Some((volume.metadata.name.clone()?, volume)));
+        Ok(named.filter(|(name, _)| failed.contains(name.as_str())).collect())
+    }
+
     async fn of_node(&self, node: String, mut records: Vec<Record>) -> Vec<Record> {
         let reached = async {
             let found = in_time("read its node", API_TIMEOUT, self.client.all::<Node>().get(&node)).await?;
@@ -158,41 +220,5 @@ fn note(records: &mut [Record], outcome: Result<Vec<Copied>>) {
         record.copied =
             copies.and_then(|all| all.get(position).cloned().ok_or_else(|| "the node has left it out".to_owned()));
         say!("{}", record.summary());
-    }
-}
-
-impl Contents {
-    /// For a backup that is stored at `location`: notes that on its volumes, says what it lacks, and fails if it is partial.
-    pub async fn announce(&self, layout: &Layout, location: &str) -> Result<()> {
-        if !self.records.is_empty()
-            && let Err(error) = self.annotate(layout).await
-        {
-            output::warn(format_args!("Warning: `keelson volumes` does not show this backup: {error}"));
-        }
-        // Scripts of earlier releases read the standard output.
-        self.left_out.iter().for_each(output::warn);
-        match self.flaws() {
-            none if none.is_empty() => Ok(()),
-            flaws => Err(Error::new(format!("{location} is saved, but it is partial"))
-                .listing(flaws)
-                .hint("remove the cause and take another; the annotation keelson.dev/backup=false leaves a claim out")),
-        }
-    }
-
-    async fn annotate(&self, layout: &Layout) -> Result<()> {
-        let volumes = api::client(layout)?.all::<PersistentVolume>();
-        for record in &self.records {
-            let Some(copied) = record.copied.as_ref().ok().filter(|copied| copied.flaws.is_empty()) else { continue };
-            let patch =
-                Patch::Merge(json!({"metadata": {"annotations": {LAST_BACKUP: format!("{:.0}", copied.time)}}}));
-            let patched = async {
-                match volumes.patch(record.volume_name(), &patch).await {
-                    Err(error) if !error.is_not_found() => Err(error),
-                    _ => Ok(()),
-                }
-            };
-            in_time("annotate a volume", API_TIMEOUT, patched).await?;
-        }
-        Ok(())
     }
 }

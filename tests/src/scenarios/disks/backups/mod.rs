@@ -1,5 +1,6 @@
 //! Backups with volumes.
 
+pub mod last_copies;
 pub mod pauses;
 pub mod postgres;
 pub mod restores;
@@ -7,8 +8,9 @@ pub mod schedules;
 
 use serde_json::{Value, json};
 
-use super::{Site, claim, create, in_pod, pod};
-use crate::harness::{Machine, Result, eventually, program};
+use super::{DEFAULT, Site, claim, create, in_pod, pod};
+use crate::harness::{Background, Machine, Result, eventually, program};
+use crate::scenarios::operations::call;
 
 /// It counts in one volume and then in the other, so at any instant the first is at most one ahead.
 const COUNTING: &str = "while echo >>/data/count && echo >>/log/count; do usleep 5000; done";
@@ -26,6 +28,27 @@ pub(super) fn in_safe(site: &Site, words: &str) -> String {
 /// Returns all that it prints.
 pub(super) fn keelson(site: &Site, machine: &Machine, words: &str) -> Result<String> {
     machine.shell(&format!("{} 2>&1", command(site, machine, words)?))
+}
+
+/// Starts a backup with volumes into a new file.
+pub(super) fn begin_backup(site: &Site, server: &Machine, flags: &str) -> Result<Background> {
+    let line = format!("exec {}", command(site, server, &format!("backup $SAFE/$$ --volumes {flags}"))?);
+    server.within(|| Background::start("sh", &["-c", &line]))
+}
+
+/// Annotates a running pod with hooks, and waits until its agent has seen them.
+pub(super) fn add_hooks(server: &Machine, pod: &str, annotations: Value) -> Result<()> {
+    let pod = call(
+        server,
+        "PATCH",
+        &format!("{DEFAULT}/pods/{pod}"),
+        Some(json!({ "metadata": { "annotations": annotations } })),
+    )?;
+    let node = pod["spec"]["nodeName"].as_str().ok_or("the pod has no node")?;
+    eventually("the agent knows the hooks", || {
+        let pods = server.kubectl(&format!("get --raw /api/v1/nodes/{node}/proxy/pods"))?;
+        if pods.contains("pre.hook") { Ok(()) } else { Err(pods.into()) }
+    })
 }
 
 #[track_caller]

@@ -2,9 +2,11 @@
 
 use serde_json::json;
 
-use super::super::super::operations::call;
-use super::super::{DEFAULT, Site, get, in_pod, prepare, start, warnings};
-use super::{agent, assert_fails, assert_says, command, counting_pod, directory, find_copier, keelson, start_counting};
+use super::super::{Site, get, in_pod, prepare, start, warnings};
+use super::{
+    add_hooks, agent, assert_fails, assert_says, begin_backup, counting_pod, directory, find_copier, keelson,
+    start_counting,
+};
 use crate::harness::{Background, Machine, Result, eventually};
 
 pub fn always_end() -> Result<()> {
@@ -59,11 +61,6 @@ pub fn always_end() -> Result<()> {
     keelson(&site, &server, "down").map(drop)
 }
 
-fn begin_backup(site: &Site, server: &Machine, flags: &str) -> Result<Background> {
-    let line = format!("exec {}", command(site, server, &format!("backup $SAFE/$$ --volumes {flags}"))?);
-    server.within(|| Background::start("sh", &["-c", &line]))
-}
-
 /// Returns a backup and its copier, which is stopped while the pod is frozen.
 fn caught_in_pause(site: &Site, server: &Machine, is_frozen: &str, max_pause: &str) -> Result<(Background, String)> {
     eventually("a copier is caught in its pause", || {
@@ -87,13 +84,10 @@ fn hooks_run(site: &Site, server: &Machine) -> Result<()> {
     let data = directory(server, "db")?;
     let dump = |test: &str| server.shell(&format!("test {test} {data}/dump"));
     in_pod(server, "db", "touch /data/then")?;
-    call(server, "PATCH", &format!("{DEFAULT}/pods/db"), Some(json!({ "metadata": { "annotations": annotations } })))?;
-    eventually("the agent knows the hooks", || {
-        let pods = server.kubectl("get --raw /api/v1/nodes/node-1/proxy/pods")?;
-        if pods.contains("pre.hook") { Ok(()) } else { Err(pods.into()) }
-    })?;
-    let said = keelson(site, server, "backup $SAFE/hooked --volumes")?;
-    assert!(!said.contains("with a pause"), "{said}");
+    add_hooks(server, "db", annotations)?;
+    keelson(site, server, "backup $SAFE/live --volumes --max-pause=0")?;
+    assert_says(&keelson(site, server, "restore $SAFE/live --claim=default/db --to=$SAFE/out")?, "not of one instant");
+    assert_says(&keelson(site, server, "backup $SAFE/hooked --volumes --max-pause=5m")?, "with a pause");
     dump("! -e")?;
     assert_says(
         &keelson(site, server, "restore $SAFE/hooked --claim=default/db --to=$SAFE/files --path=dump")?,

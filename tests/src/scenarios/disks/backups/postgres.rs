@@ -4,10 +4,11 @@ use std::time::{Duration, Instant};
 
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
+use serde_json::json;
 
 use super::super::database::{self, Database};
 use super::super::{Site, claim, create, mount, new_disk, prepare, seeds, start};
-use super::{agent, command, find_copier, in_safe, keelson};
+use super::{add_hooks, agent, command, find_copier, in_safe, keelson};
 use crate::harness::{Background, Disk, FileSystem, Machine, Result, eventually, postgres};
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -28,6 +29,51 @@ pub fn seeded() -> Result<()> {
     seeds()?.try_for_each(|seed| one(&site, &image, seed).map_err(|error| format!("seed {seed}: {error}").into()))
 }
 
+/// With the manual's hooks and a checkpoint twice a second, each backup is restored beside the database, and is consistent.
+pub fn with_hooks() -> Result<()> {
+    let site = Site::new()?;
+    let image = site.fleet.on_the_wire(|| site.registry.push(&postgres()?, "postgres", "1"))?;
+    let server = site.fleet.machine("server")?;
+    let original = start_database(&server, &image)?;
+    let hooks = json!({
+        "pre.hook.backup.keelson.dev/command": r#"["sh", "-c", "pg_dumpall -U postgres >/var/lib/postgresql/data/dump.sql"]"#,
+        "pre.hook.backup.keelson.dev/timeout": "10m",
+        "post.hook.backup.keelson.dev/command": r#"["rm", "/var/lib/postgresql/data/dump.sql"]"#,
+    });
+    add_hooks(&server, "db", hooks)?;
+    original.run("(setsid sh -c 'while :; do echo checkpoint\\;; usleep 500000; done | psql' >/dev/null 2>&1 &)")?;
+    let mut pod = database::pod(&image);
+    pod["metadata"]["name"] = "copy".into();
+    pod["spec"]["volumes"][0]["persistentVolumeClaim"]["claimName"] = "copy".into();
+    for round in seeds()? {
+        let rows = original.rows_under_load()?;
+        let said = keelson(&site, &server, &format!("backup $SAFE/{round} --volumes --max-pause=1m"))?;
+        keelson(&site, &server, &format!("restore $SAFE/{round} --claim=default/db --as=copy"))?;
+        create(&server, "pods", &pod)?;
+        let copy = Database { server: &server, pod: "copy" };
+        copy.check(&rows)?;
+        copy.run("grep -q 'cluster dump complete' /var/lib/postgresql/data/dump.sql")?;
+        server.kubectl("annotate pvc copy keelson.dev/keep-deleted=0")?;
+        server.kubectl("delete pod,pvc copy")?;
+        original.run("pidof psql")?;
+        println!(
+            "round {round}: {} rows; {}",
+            rows.len(),
+            said.lines().find(|line| line.contains("instant")).unwrap_or_default()
+        );
+    }
+    Ok(())
+}
+
+fn start_database<'a>(server: &'a Machine, image: &str) -> Result<Database<'a>> {
+    start(server, "up")?;
+    prepare(server)?;
+    create(server, "persistentvolumeclaims", &claim("db"))?;
+    create(server, "pods", &database::pod(image))?;
+    let database = Database { server, pod: "db" };
+    database.initialize(2).map(|()| database)
+}
+
 struct Server<'a> {
     site: &'a Site,
     machine: Machine,
@@ -42,7 +88,7 @@ fn one(site: &Site, image: &str, seed: u64) -> Result<()> {
     std::fs::create_dir_all(in_safe(site, "$SAFE"))?;
     let target = Disk::format(FileSystem::Ext4, 256 << 20, in_safe(site, "$SAFE").as_ref())?;
     let mut server = Server::new(site, file_system, &target)?;
-    server.begin(image)?;
+    start_database(&server.machine, image)?;
 
     // The newest whole backup, and the rows that were acknowledged before it began.
     let mut rows = server.database().rows_under_load()?;
@@ -89,14 +135,6 @@ impl<'a> Server<'a> {
         let disk = new_disk(&machine, file_system, true)?;
         machine.within(|| target.mount())?;
         Ok(Server { site, machine, disk, target })
-    }
-
-    fn begin(&self, image: &str) -> Result<()> {
-        start(&self.machine, "up")?;
-        prepare(&self.machine)?;
-        create(&self.machine, "persistentvolumeclaims", &claim("db"))?;
-        create(&self.machine, "pods", &database::pod(image))?;
-        self.database().initialize(2)
     }
 
     fn database(&self) -> Database<'_> {

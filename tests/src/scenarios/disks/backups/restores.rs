@@ -82,6 +82,9 @@ pub fn in_parts() -> Result<()> {
     server.kubectl("annotate pvc cache keelson.dev/backup=false")?;
     server.kubectl(&format!("create job seed --image={image} -- true"))?;
     server.kubectl("wait job/seed --for=condition=Complete --timeout=120s")?;
+    for object in ["PersistentVolumeClaim/db", "PersistentVolumeClaim/log", "Namespace/default"] {
+        apply_as_helm(&site, &server, object, "v1")?;
+    }
     in_pod(&server, "db", "mkdir /data/a; echo then >/data/a/f")?;
     assert_says(&keelson("backup $SAFE/one --volumes --max-pause=5m")?, "1 volume(s) is left out: they have opted out");
     in_pod(&server, "db", "echo now >/data/a/f")?;
@@ -94,6 +97,7 @@ pub fn in_parts() -> Result<()> {
     let copied = server
         .kubectl("get pvc/cache rolebinding/db --namespace=copy --output=jsonpath={..phase},{..subjects..namespace}")?;
     assert_eq!(copied, "Pending,copy");
+    apply_as_helm(&site, &server, "Namespace/copy", "v2")?;
     server.kubectl("delete namespace copy --wait=false")?;
 
     let extract = "restore $SAFE/one --claim=default/db --to=$SAFE/files --path=a/f";
@@ -101,7 +105,6 @@ pub fn in_parts() -> Result<()> {
     assert_eq!(server.shell(&in_safe(&site, "ls -A $SAFE/files; cat $SAFE/files/f"))?, "f\nthen\n");
     assert_fails(keelson(extract), "exists already");
 
-    // The first attempt breaks off when the claim exists already.
     let beside = "restore $SAFE/one --claim=default/db --as=old";
     server.shell(&in_safe(&site, "mv $SAFE/keelson-volumes $SAFE/away"))?;
     assert_fails(keelson(beside), "its repository is missing");
@@ -110,13 +113,13 @@ pub fn in_parts() -> Result<()> {
     keelson(beside)?;
     assert_eq!(text_of("old")?, "then\n");
 
-    // A later claim of the same name does not get the volume of a restore that has failed.
+    // A restore that a quota would stop changes nothing.
     server.kubectl("create quota none --hard=persistentvolumeclaims=0")?;
     server.kubectl("wait quota/none --for=jsonpath={.status.used} --timeout=120s")?;
     assert_fails(keelson("restore $SAFE/one --claim=default/db --as=later"), "quota");
+    assert_fails(keelson("restore $SAFE/one --claim=default/db --as=old --overwrite"), "nothing was changed");
+    assert!(!server.kubectl("get pv")?.contains("later") && text_of("old")? == "then\n");
     server.kubectl("delete quota none")?;
-    create_claim_on(&server, "later", "node-1")?;
-    assert_says(&directory(&server, "later")?, "/pvc-");
 
     assert_fails(keelson("restore $SAFE/one --claim=default/db"), "the claim default/db exists");
     assert_fails(keelson("restore $SAFE/one --claim=default/db --overwrite"), "the pod db uses the claim");
@@ -132,5 +135,18 @@ pub fn in_parts() -> Result<()> {
         if status["phase"] == "Bound" { Ok(()) } else { Err(status.to_string().into()) }
     })?;
     assert_eq!([text_of("db")?, server.shell(&format!("cat {earlier}/a/f"))?], ["then\n", "now\n"]);
-    Ok(())
+    server.kubectl("delete pvc log")?;
+    keelson("restore $SAFE/one --claim=default/log")?;
+    ["db", "log"]
+        .iter()
+        .try_for_each(|name| apply_as_helm(&site, &server, &format!("PersistentVolumeClaim/{name}"), "v2"))
+}
+
+/// Sets a label of `KIND/NAME` by server-side apply, which fails if another manager has it.
+fn apply_as_helm(site: &Site, server: &Machine, object: &str, chart: &str) -> Result<()> {
+    let ((kind, name), file) = (object.split_once('/').ok_or("no kind")?, site.directory.path().join("applied.json"));
+    let object =
+        json!({ "apiVersion": "v1", "kind": kind, "metadata": { "name": name, "labels": { "helm.sh/chart": chart } } });
+    std::fs::write(&file, object.to_string())?;
+    server.kubectl(&format!("apply --server-side --field-manager=helm --filename={}", file.display())).map(drop)
 }

@@ -1,10 +1,11 @@
-//! What `keelson status` says about standby copies.
+//! What `keelson status` says about standby copies and the backups of volumes.
 
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use keelson_cli::in_time;
 use keelson_client::ListOptions;
+use keelson_objects::storage::backups::{LAST_BACKUP, READ_BACK};
 use keelson_objects::storage::directories::NODE;
 use keelson_standby::Summary;
 use keelson_supervisor::api;
@@ -15,7 +16,7 @@ use super::moves::bound_claim;
 
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Returns a line for each claim that has asked for a standby. There are none on a machine that may not list volumes.
+/// Returns a line for each claim that has asked for a standby, and one about backups. A machine that may not list volumes has none.
 pub async fn notes(layout: &Layout, nodes: Option<&Vec<Node>>) -> Vec<String> {
     let (Some(nodes), Ok(client)) = (nodes, api::client(layout)) else { return Vec::new() };
     let (volumes, local) = (client.all::<PersistentVolume>(), ListOptions::labels(NODE));
@@ -25,5 +26,21 @@ pub async fn notes(layout: &Layout, nodes: Option<&Vec<Node>>) -> Vec<String> {
         let summary = Summary::of(&json!(volume), find_node, jiff::Timestamp::now().as_second())?;
         Some(format!("the claim {} has its standby on {summary}", bound_claim(volume)?))
     };
-    listed.items.iter().filter_map(line).collect()
+    listed.items.iter().filter_map(line).chain(read_back(&listed.items)).collect()
+}
+
+/// Names the volume whose backup has not been read back for the longest time.
+fn read_back(volumes: &[PersistentVolume]) -> Option<String> {
+    let time_and_claim = |volume: &PersistentVolume| {
+        let annotations = volume.metadata.annotations.as_ref().filter(|all| all.contains_key(LAST_BACKUP))?;
+        Some((annotations.get(READ_BACK).cloned(), bound_claim(volume)?))
+    };
+    Some(match volumes.iter().filter_map(time_and_claim).min()? {
+        (None, claim) => {
+            format!("no backup of the claim {claim} has been read back; `keelson backup verify` does that")
+        }
+        (Some(time), claim) => {
+            format!("the backup of the claim {claim} was read back whole at {time}, and no other earlier")
+        }
+    })
 }

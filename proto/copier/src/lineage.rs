@@ -1,0 +1,144 @@
+//! The record by which copies of a volume are compared, on nodes and in backups. Pure.
+//!
+//! A *lineage* is one unbroken history of a volume's data. It begins when the volume is created or restored, and each backup advances
+//! it by one step. Two copies with the same name can be of different lineages, and no clock is needed to tell which has more.
+
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+
+/// A record must fit into an extended attribute. Copies whose link has been forgotten count as unrelated, which keeps both.
+const MAX_ANCESTORS: usize = 8;
+/// The ID under which the copies from before there were records are ordered by their time.
+const UNRECORDED: u64 = 0;
+
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+struct Position {
+    id: u64,
+    step: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Lineage {
+    head: Position,
+    /// The positions from which this lineage and its ancestors have branched off, the latest first.
+    ancestors: Vec<Position>,
+}
+
+impl Lineage {
+    /// Returns the lineage of an empty volume. IDs are random.
+    pub fn new(id: u64) -> Lineage {
+        Lineage { head: Position { id, step: 0 }, ancestors: Vec::new() }
+    }
+
+    /// Returns the stand-in for a backup that was taken at this time without a record.
+    pub fn unrecorded(time: Timestamp) -> Lineage {
+        Lineage::new(UNRECORDED).at_step(time.as_microsecond().unsigned_abs())
+    }
+
+    pub fn id(&self) -> u64 {
+        self.head.id
+    }
+
+    /// Returns a new lineage that begins with this one's data.
+    pub fn branch(&self, id: u64) -> Lineage {
+        Lineage { ancestors: self.positions().take(MAX_ANCESTORS).collect(), ..Lineage::new(id) }
+    }
+
+    /// Returns true if this copy has come about by further writes to the other one, or by none.
+    pub fn continues(&self, other: &Lineage) -> bool {
+        self.positions().any(|own| own.id == other.head.id && own.step >= other.head.step)
+    }
+
+    /// Returns true if this copy is known to lack writes that the other one has.
+    pub fn is_behind(&self, other: &Lineage) -> bool {
+        !self.continues(other) && (other.continues(self) || self.descends_from(other.id()))
+    }
+
+    pub fn descends_from(&self, id: u64) -> bool {
+        self.positions().any(|own| own.id == id)
+    }
+
+    /// Returns the lineage of the next backup of a copy whose record is `found`. `earlier` has those of its backups, the newest last.
+    pub fn of_next_backup(found: Option<&Lineage>, earlier: &[Lineage], is_image: bool, new_id: u64) -> Lineage {
+        let Some(found) = found else {
+            let last = earlier.last().cloned().unwrap_or(Lineage::new(UNRECORDED));
+            // A failover and a conversion make an image without a record. A directory that has lost its record may be a new one.
+            let is_same_data = is_image || last.id() == UNRECORDED;
+            return if is_same_data { last.at_step(u64::MAX).branch(new_id) } else { Lineage::new(new_id) };
+        };
+        let next = found.clone().at_step(found.head.step.saturating_add(1));
+        let has_gone_back_in_time = earlier.iter().any(|backup| backup.continues(&next));
+        if has_gone_back_in_time { found.branch(new_id) } else { next }
+    }
+
+    fn at_step(mut self, step: u64) -> Lineage {
+        self.head.step = step;
+        self
+    }
+
+    fn positions(&self) -> impl Iterator<Item = Position> {
+        [self.head].into_iter().chain(self.ancestors.iter().copied())
+    }
+}
+
+/// What the restore of a lost volume does about a copy that it finds under the volume's name.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Verdict {
+    /// The copy has the backup's data or newer data, and stays.
+    Current,
+    /// The copy is the one in use and stays, but nothing shows that it has the backup's data.
+    Doubtful,
+    /// The copy is the one in use, and lacks data of the backup. Only a person may replace it.
+    Behind,
+    /// The copy is not the one in use, and is set aside.
+    Leftover,
+}
+
+impl Verdict {
+    /// Decides on a copy on the volume's own node.
+    pub fn at_home(found: Option<&Lineage>, backup: &Lineage) -> Verdict {
+        match found {
+            Some(found) if found.continues(backup) => Verdict::Current,
+            Some(found) if found.is_behind(backup) => Verdict::Behind,
+            _ => Verdict::Doubtful,
+        }
+    }
+
+    /// Decides on a copy on another node. `last_restore` is the ID of the lineage that the volume's last restore has begun.
+    ///
+    /// A current copy is there if the restore was interrupted, or if the objects are from before a move.
+    pub fn elsewhere(found: Option<&Lineage>, backup: &Lineage, last_restore: Option<u64>) -> Verdict {
+        let is_current =
+            |found: &Lineage| found.continues(backup) && last_restore.is_none_or(|id| found.descends_from(id));
+        if found.is_some_and(is_current) { Verdict::Current } else { Verdict::Leftover }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_copy_on_another_node_stays_only_if_no_restore_has_superseded_it() {
+        let [january, june] = [1, 6].map(|step| Lineage::new(1).at_step(step));
+        for (found, last_restore, verdict) in [
+            (Some(june.clone()), None, Verdict::Current),
+            (Some(june), Some(2), Verdict::Leftover),
+            (Some(january.branch(2)), Some(2), Verdict::Current),
+            (None, None, Verdict::Leftover),
+        ] {
+            assert_eq!(Verdict::elsewhere(found.as_ref(), &january, last_restore), verdict, "{found:?}");
+        }
+    }
+
+    #[test]
+    fn a_copy_without_a_record_continues_its_backups_unless_it_may_be_a_new_directory() {
+        let (old, recorded) = (Lineage::unrecorded(Timestamp::MAX), Lineage::new(1));
+        for (last, is_image, continues) in [(&old, false, true), (&recorded, true, true), (&recorded, false, false)] {
+            assert_eq!(
+                Lineage::of_next_backup(None, std::slice::from_ref(last), is_image, 2).continues(last),
+                continues
+            );
+        }
+    }
+}
