@@ -287,11 +287,13 @@ fn damage_is_found_and_the_next_backup_replaces_a_deleted_pack() {
         folder.assert_restores(&folder.back_up());
     }
     let copied = folder.back_up();
-    folder.shell("for index in r/index/*; do echo damage 1<>$index; done");
+    folder.shell("for index in r/index/*; do echo damage 1<>$index; done; : >$index");
     folder.assert_restores(&copied);
     folder.assert_restores(&folder.back_up());
     folder.shell("rm r/index/*");
     folder.assert_restores(&copied);
+    folder.shell(": >r/config");
+    assert_eq!(folder.run(Job::Prepare { key: key(), password: "word".into() }, |_| true), Ok(json!(false)));
 }
 
 #[test]

@@ -39,7 +39,7 @@ pub struct Key(pub String);
 
 #[derive(Serialize, Deserialize)]
 pub enum Job {
-    /// Creates the repository, or makes its index agree with its packs. Returns nothing.
+    /// Creates the repository, or makes its index agree with its packs. Returns false if it is too damaged to be opened.
     Prepare { key: Key, password: String },
     /// Copies volumes as of one instant, each into the repository of its position. Returns a [`Copied`] for each.
     BackUp { volumes: Vec<Source>, max_pause: Duration },

@@ -46,7 +46,7 @@ const EXCEPTIONS: &[(&str, &[&str], &str)] = &[
     ("nodeagent/src/volumes/sub_paths.rs", &["File::create"], "a mount point"),
     ("nodeagent/tunnel/src/device/userspace.rs", &[".persist("], "a TUN device"),
     ("nodeagent/volumes/src/moves/receiver.rs", &[".write(true)", "hard_link("], "a tree that is synced as a whole"),
-    ("nodeagent/volumes/src/restore.rs", &["File::create", "hard_link("], "a tree that is synced as a whole"),
+    ("nodeagent/volumes/src/restore/writer.rs", &["File::create", "hard_link("], "a tree that is synced as a whole"),
     (
         "nodeagent/volumes/src/sized/balloon.rs",
         &[".write(true)", ".sync_all("],

@@ -2,7 +2,6 @@
 
 use keelson_cli::{Error, Result, output};
 use keelson_supervisor::backup::objects::Objects;
-use keelson_supervisor::backup::retention::Name;
 use keelson_supervisor::backup::{Index, Shelf, archive, catalog, verify};
 use keelson_supervisor::cluster::Layout;
 
@@ -18,7 +17,7 @@ pub async fn list(layout: &Layout, location: &str, access: &Access) -> Result<()
         }
         // Other files may be large, and are not downloaded.
         let beginning = objects.read(&name, Some(0..64)).await;
-        if Name::parse(&name).is_some() || beginning.map_or(true, |bytes| archive::may_begin_with(&bytes)) {
+        if name.ends_with(".backup") || beginning.map_or(true, |bytes| archive::may_begin_with(&bytes)) {
             match row(layout, &shelf, &name, passphrase.as_deref()).await {
                 Ok(row) => rows.push(row),
                 Err(error) => failures.push(format!("{name}: {error}")),
@@ -31,7 +30,7 @@ pub async fn list(layout: &Layout, location: &str, access: &Access) -> Result<()
         );
     }
     rows.sort();
-    output::lines(output::table(["TAKEN", "CLUSTER", "WHOLE VOLUMES", "NAME"], rows.into_iter()))?;
+    output::lines(output::table(["TAKEN", "CLUSTER", "VOLUMES COPIED", "NAME"], rows.into_iter()))?;
     match failures.len() {
         0 => Ok(()),
         count => Err(Error::new(format!("{count} file(s) cannot be opened as backups")).listing(failures)),

@@ -5,8 +5,8 @@ use std::io;
 use std::path::Path;
 
 use keelson_copier::{Size, Survey};
-use rustic_core::DataId;
 use rustic_core::repofile::Node;
+use rustic_core::{DataId, TreeId};
 
 use super::snapshot::{Snapshot, ZEROS, describe_damage, is_damage};
 use crate::untrusted::{MAX_DEPTH, TooDeep};
@@ -38,6 +38,8 @@ struct Surveyor {
     stored_bytes: HashMap<DataId, u64>,
     /// The inodes of the files with hard links that have been counted.
     linked: HashSet<u64>,
+    /// The listings with directories in them that have been visited. Repeated ones could stand for an endless tree.
+    branches: HashSet<Option<TreeId>>,
 }
 
 impl Surveyor {
@@ -57,7 +59,11 @@ impl Surveyor {
         if node.is_dir() || node.meta.links <= 1 || self.linked.insert(node.meta.inode) {
             self.found.size = self.found.size.plus(size_on_disk(node, bytes));
         }
-        for entry in snapshot.entries(node)? {
+        let entries = snapshot.entries(node)?;
+        if entries.iter().any(Node::is_dir) && !self.branches.insert(node.subtree) {
+            return Ok(());
+        }
+        for entry in entries {
             let path = path.join(entry.name());
             let visited = self.visit(snapshot, &entry, &path, depth + 1);
             self.tolerate_damage(&path, visited)?;

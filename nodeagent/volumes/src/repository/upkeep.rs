@@ -31,11 +31,14 @@ fn configuration() -> ConfigOptions {
     options
 }
 
-pub fn prepare(link: &Arc<Link>, key: &Key, password: &str) -> io::Result<()> {
+pub fn prepare(link: &Arc<Link>, key: &Key, password: &str) -> io::Result<bool> {
     let backend = Backend::new(link, 0);
     let unopened = backend.unopened()?;
     let repository = match unopened.config_id().map_err(failure)? {
-        Some(_) => backend.open(key)?,
+        Some(_) => match backend.open(key) {
+            Ok(repository) => repository,
+            Err(_) => return link.check().map(|()| false),
+        },
         None => unopened.init(&credentials(key)?, &KeyOptions::default(), &configuration()).map_err(failure)?,
     };
     // Only restic needs the password. Keelson has the master key.
@@ -45,12 +48,13 @@ pub fn prepare(link: &Arc<Link>, key: &Key, password: &str) -> io::Result<()> {
     // So the packs of an interrupted backup are not sent again, and data whose pack has been lost is.
     let repair = || repository.repair_index(&RepairIndexOptions::default(), false).map_err(failure);
     if repair().is_ok() {
-        return Ok(());
+        return Ok(true);
     }
     // An index only repeats the headers of its packs, from which it is built anew.
     let damaged = backend.hide_damaged_indexes(key)?;
     repair()?;
-    damaged.iter().try_for_each(|id| backend.remove(FileType::Index, id, false)).map_err(failure)
+    damaged.iter().try_for_each(|id| backend.remove(FileType::Index, id, false)).map_err(failure)?;
+    Ok(true)
 }
 
 pub fn prune(link: &Arc<Link>, key: &Key, kept_tags: &BTreeSet<String>, may_repack: bool) -> io::Result<usize> {

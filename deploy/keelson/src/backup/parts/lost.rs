@@ -92,7 +92,10 @@ async fn one(
     let mut volume = plan::placed(present.unwrap_or(&recorded), node, reference(claim))?;
     let found = agent.inspect(name, fill_on(target, node_name)).await?;
     if found.has_copy && stays(target, record, &volume, &found)? {
-        say!("{}: {node_name} has its directory, which stays as it is", record.title());
+        say!(
+            "{}: {node_name} has its directory, which stays as it is; --claim with --overwrite replaces it",
+            record.title()
+        );
     } else {
         write(target, agent, record, &mut volume, &found).await?;
     }

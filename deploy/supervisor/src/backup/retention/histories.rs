@@ -42,6 +42,7 @@ struct Node {
 
 #[derive(Clone)]
 struct Claim {
+    name: String,
     volume: String,
     node: usize,
     last_restore: Option<u64>,
@@ -115,7 +116,12 @@ impl World {
     }
 
     fn new_claim(&mut self) -> Claim {
-        let claim = Claim { volume: self.new_name(), node: self.random.random_range(0..NODES), last_restore: None };
+        let claim = Claim {
+            name: self.new_name(),
+            volume: self.new_name(),
+            node: self.random.random_range(0..NODES),
+            last_restore: None,
+        };
         self.create_if_missing(&claim.volume, claim.node);
         claim
     }
@@ -129,8 +135,16 @@ impl World {
             .or_insert(Directory { writes: [self.random.random()].into(), record });
     }
 
+    /// Deletes a claim, and creates one of the same or another name.
     fn replace_claim(&mut self, index: usize) {
-        let last = self.shelf.last().and_then(|backup| whole_copy(backup, &self.claims[index].volume));
+        let name = self.claims[index].name.clone();
+        if self.random.random() {
+            self.claims[index] = Claim { name, ..self.new_claim() };
+            return;
+        }
+        let volumes = self.shelf.last().into_iter().flat_map(|backup| &backup.summary.volumes);
+        let last =
+            volumes.filter(|volume| volume.claim == name).flat_map(|volume| &volume.copy).find(|copy| copy.is_whole);
         self.given_up.extend(last.map(|copy| self.snapshots[&copy.snapshot].clone()));
         self.claims[index] = self.new_claim();
     }
@@ -190,14 +204,14 @@ impl World {
 
     fn back_up(&mut self) -> Result<(), String> {
         let mut volumes = Vec::new();
-        for (index, claim) in self.claims.clone().iter().enumerate() {
-            volumes.push(Volume { name: claim.volume.clone(), claim: index.to_string(), copy: self.copy(claim) });
+        for claim in &self.claims.clone() {
+            volumes.push(Volume { name: claim.volume.clone(), claim: claim.name.clone(), copy: self.copy(claim) });
         }
         let is_whole = volumes.iter().all(|volume| volume.copy.as_ref().is_some_and(|copy| copy.is_whole));
         let (number, extent) = (self.objects.len() as u32, if is_whole { Extent::Volumes } else { Extent::Partial });
         let name =
             Name { number, time: Timestamp::UNIX_EPOCH + SignedDuration::from_hours(6 * i64::from(number)), extent };
-        let mut summary = Summary { cluster: self.cluster.clone(), store: self.store, volumes, last_copies: None };
+        let mut summary = Summary { cluster: self.cluster.clone(), store: self.store, volumes, ..Summary::default() };
         summary.last_copies = Some(last_snapshots(&self.shelf, &summary));
         self.objects.push(self.claims.clone());
         self.shelf.push(Backup { file: name.file("keelson_a_"), name, summary });

@@ -14,6 +14,8 @@ pub struct Summary {
     pub store: u64,
     /// The volumes that it was to copy.
     pub volumes: Vec<Volume>,
+    /// The other claims whose data nobody has given up: those without a volume, and deleted ones whose data was gone before.
+    pub claims_without_data: Vec<String>,
     /// The snapshots of the [`last_copies`] when it was taken. The backups that show why they are the last may have expired since.
     pub last_copies: Option<Vec<String>>,
 }
@@ -44,7 +46,8 @@ pub struct Found<'a> {
 /// `backups` are those with volumes of one cluster, the oldest first.
 ///
 /// A whole copy stops being the last when a later one continues it, or when somebody deletes its claim or opts it out while its backups
-/// succeed. A claim that goes after its data, or with a restore of the cluster, shows no such intent.
+/// succeed. A claim that goes after its data, or with a restore of the cluster, shows no such intent. Nor does one that has
+/// another volume now: that is how people get a pod going again after a loss.
 pub fn last_copies<'a>(backups: &[&'a Summary]) -> Vec<Found<'a>> {
     let whole_copies = |backup: usize| {
         let found = move |volume: &'a Volume| Some(Found { backup, volume, copy: volume.copy.as_ref()? });
@@ -58,13 +61,14 @@ pub fn last_copies<'a>(backups: &[&'a Summary]) -> Vec<Found<'a>> {
     last.retain(|found| snapshots.contains(&found.copy.snapshot));
 
     for (index, backup) in backups.iter().enumerate().skip(first_unrecorded) {
-        let listed: HashSet<_> = backup.volumes.iter().map(|volume| &volume.name).collect();
+        let listed: HashSet<_> =
+            backup.volumes.iter().map(|volume| &volume.claim).chain(&backup.claims_without_data).collect();
         let by_claim: HashMap<_, _> = whole_copies(index).map(|new| (&new.volume.claim, &new.copy.lineage)).collect();
         last.retain(|earlier| {
             let is_continued =
                 by_claim.get(&earlier.volume.claim).is_some_and(|new| new.continues(&earlier.copy.lineage));
             let was_healthy = earlier.backup + 1 == index && backups[earlier.backup].store == backup.store;
-            let is_given_up = was_healthy && !listed.contains(&earlier.volume.name);
+            let is_given_up = was_healthy && !listed.contains(&earlier.volume.claim);
             !is_continued && !is_given_up
         });
         last.extend(whole_copies(index));

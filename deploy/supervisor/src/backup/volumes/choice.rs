@@ -8,7 +8,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use keelson_client::storage::{claim_behind, claim_of};
 use keelson_formats::durations;
 use keelson_objects::storage::PROVISIONED_BY;
-use keelson_objects::storage::backups::{BACKUP, MAX_PAUSE};
+use keelson_objects::storage::backups::{BACKUP, LAST_BACKUP, MAX_PAUSE};
 use keelson_objects::storage::directories::PROVISIONER;
 
 use super::record::Record;
@@ -21,10 +21,18 @@ pub struct Choice {
     pub wanted: Vec<(PersistentVolume, PersistentVolumeClaim)>,
     /// How many volumes are left out for each reason.
     pub left_out: BTreeMap<&'static str, usize>,
+    /// The claims that have no volume, as `namespace/name`.
+    pub unbound: Vec<String>,
+    /// The deleted claims that were backed up, with the volumes that are still kept of them.
+    pub deleted: Vec<(String, PersistentVolume)>,
 }
 
 fn annotation<'a>(metadata: &'a ObjectMeta, key: &str) -> Option<&'a str> {
     metadata.annotations.as_ref()?.get(key).map(|value| value.trim())
+}
+
+fn title(namespace: &Option<String>, name: &Option<String>) -> String {
+    [namespace, name].map(|part| part.as_deref().unwrap_or_default()).join("/")
 }
 
 fn opts_out(metadata: &ObjectMeta) -> bool {
@@ -37,7 +45,16 @@ pub fn choose(volumes: Vec<PersistentVolume>, claims: Vec<PersistentVolumeClaim>
         namespaces.iter().filter(|it| opts_out(&it.metadata)).map(|it| &it.metadata.name).collect();
     let claims: HashMap<_, _> = claims.iter().map(|claim| (&claim.metadata.uid, claim)).collect();
     let mut choice = Choice::default();
+    let bound: HashSet<_> = volumes.iter().filter_map(claim_of).map(|claim| &claim.uid).collect();
+    let unbound = claims.values().map(|claim| &claim.metadata).filter(|claim| !bound.contains(&claim.uid));
+    choice.unbound = unbound.map(|claim| title(&claim.namespace, &claim.name)).collect();
     for mut volume in volumes {
+        if let Some(claim) = claim_of(&volume).filter(|claim| !claims.contains_key(&claim.uid))
+            && annotation(&volume.metadata, LAST_BACKUP).is_some()
+            && volume.metadata.deletion_timestamp.is_none()
+        {
+            choice.deleted.push((title(&claim.namespace, &claim.name), volume.clone()));
+        }
         let is_retained =
             volume.spec.as_ref().is_some_and(|it| it.persistent_volume_reclaim_policy.as_deref() == Some("Retain"));
         let reason = match claim_of(&volume).and_then(|claim| claims.get(&claim.uid).copied()) {

@@ -25,6 +25,8 @@ pub struct Contents {
     pub images: Vec<SavedImage>,
     /// Why the data of other volumes is not in the backup, in a sentence for each reason.
     pub left_out: Vec<String>,
+    /// See [`Summary::claims_without_data`].
+    pub claims_without_data: Vec<String>,
     /// See [`Summary::last_copies`]. Only scheduled backups have it.
     pub last_copies: Option<Vec<String>>,
 }
@@ -71,6 +73,7 @@ impl Contents {
             cluster,
             store,
             volumes: self.records.iter().map(volume).collect(),
+            claims_without_data: self.claims_without_data.clone(),
             last_copies: self.last_copies.clone(),
         }
     }

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use futures::StreamExt as _;
 use k8s_openapi::api::core::v1::{Namespace, Node, PersistentVolume, PersistentVolumeClaim, Pod};
 use keelson_cli::{Error, Result, in_time, say};
+use keelson_client::local_volumes::node_of;
 use keelson_client::{Client, ListOptions};
 use keelson_copier::{Copied, Job, Source};
 use keelson_objects::storage::moves;
@@ -106,7 +107,9 @@ pub async fn take(
     records.retain(|record| record.flaws().is_empty() || still_wanted.contains(&record.volume.metadata.name));
     let recorded: HashSet<_> = records.iter().map(|record| &record.volume.metadata.name).collect();
     after.wanted.retain(|(volume, _)| !recorded.contains(&volume.metadata.name));
+    let claims_without_data = [std::mem::take(&mut after.unbound), taking.lost_among(&after.deleted).await].concat();
     Ok(Contents {
+        claims_without_data,
         records,
         images,
         left_out: sentences(after, "they were created during the backup"),
@@ -167,12 +170,34 @@ impl Taking<'_> {
         Ok(named.filter(|(name, _)| failed.contains(name.as_str())).collect())
     }
 
+    /// Returns those of these deleted claims whose nodes do not show their data. They may have been deleted because it was lost.
+    async fn lost_among(&self, deleted: &[(String, PersistentVolume)]) -> Vec<String> {
+        let (mut agents, mut lost) = (HashMap::new(), Vec::new());
+        for (claim, volume) in deleted {
+            let node = node_of(volume).unwrap_or_default();
+            if !agents.contains_key(node) {
+                agents.insert(node, self.connect(node).await);
+            }
+            let job = Job::Has { name: volume.metadata.name.clone().unwrap_or_default(), inspect: None };
+            let has_data = match &agents[node] {
+                Ok(agent) => agent.run(claim, &job, &mut []).await.unwrap_or(false),
+                Err(_) => false,
+            };
+            lost.extend((!has_data).then(|| claim.clone()));
+        }
+        lost
+    }
+
+    async fn connect(&self, node: &str) -> Result<Agent> {
+        Agent::connect(self.layout, &in_time("read its node", API_TIMEOUT, self.client.all::<Node>().get(node)).await?)
+            .await
+    }
+
     async fn of_node(&self, node: String, mut records: Vec<Record>) -> Vec<Record> {
         let reached = async {
-            let found = in_time("read its node", API_TIMEOUT, self.client.all::<Node>().get(&node)).await?;
             let own = ListOptions::fields(format!("spec.nodeName={node}"));
             let pods = in_time("list its pods", API_TIMEOUT, self.client.all::<Pod>().list(&own)).await?.items;
-            Ok((Agent::connect(self.layout, &found).await?, pods))
+            Ok((self.connect(&node).await?, pods))
         };
         let (agent, pods) = match reached.await {
             Ok(reached) => reached,
@@ -196,7 +221,13 @@ impl Taking<'_> {
             let mut repository = Repository::new(self.objects, &record.repository, Rights::All);
             let prepare = Job::Prepare { key: record.key.clone(), password: self.series.password.clone() };
             let _alone = self.preparing.lock().await;
-            run_here::<()>(&title, &prepare, &mut repository, None).await?;
+            if !run_here::<bool>(&title, &prepare, &mut repository, None).await? {
+                repository.retire().await?;
+                return Err(Error::new(format!(
+                    "{} is damaged, and the next backup copies all anew",
+                    record.repository
+                )));
+            }
             repository.rights = Rights::Append;
             repositories.push(repository);
             volumes.push(Source {

@@ -52,6 +52,12 @@ pub fn outlast_a_schedule() -> Result<()> {
     assert_eq!(shell(&format!("ls {data}"))?, "photo\nrows\n");
     plain("backup --now")?;
     assert!(!numbers()?.starts_with(&before), "a copy that is restored and backed up again expires");
+
+    // The deletion of a claim whose data is lost does not give its last copy up.
+    shell(&format!("rm -r {data}"))?;
+    server.kubectl("delete pvc data --namespace=shop")?;
+    plain("backup --now")?;
+    assert_says(&plain("backup")?, "no later backup has its data of shop/data");
     Ok(())
 }
 
