@@ -2,7 +2,6 @@
 
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 readonly here
-source "$here/deploy/lib/compile.sh"
 
 say() { printf '\n== %s\n' "$*"; }
 

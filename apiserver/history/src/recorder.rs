@@ -38,7 +38,6 @@ const ROOT_END: &str = "/registry0";
 const BEATING: [&[u8]; 2] = [b"/registry/leases/", b"/registry/minions/"];
 
 /// Runs until it is dropped.
-#[keelson_process::boxed]
 pub async fn record(history: Option<&Arc<History>>, cluster: &Cluster) {
     let Some(history) = history else { return std::future::pending().await };
     let mut backoff = BACKOFF;
@@ -56,7 +55,6 @@ pub async fn record(history: Option<&Arc<History>>, cluster: &Cluster) {
 }
 
 /// After the last request.
-#[keelson_process::boxed]
 pub async fn finish(history: Option<&Arc<History>>, cluster: &Cluster) {
     let Some(history) = history else { return };
     let (mut recorder, batch) = (Recorder { history, cluster, last_stamp: 0 }, cluster.cache().tap().take());

@@ -4,9 +4,10 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
-use nodeagent_host::machine::pressure::Resource;
-use nodeagent_pods::admission;
-use nodeagent_resources::spec;
+
+use crate::machine::pressure::Resource;
+use crate::pods::admission;
+use crate::spec;
 
 /// A pod and what it uses of the resource that is short.
 #[derive(Clone, Debug)]
@@ -33,9 +34,8 @@ pub fn rank(resource: Resource, candidates: &mut [Candidate]) {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
+    use serde_json::json;
 
     #[test]
     fn the_order_is_upstreams() {

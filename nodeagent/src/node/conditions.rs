@@ -3,7 +3,8 @@
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::NodeCondition;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use nodeagent_host::machine::pressure::Pressure;
+
+use crate::machine::pressure::Pressure;
 
 /// What was found out about the node.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,9 +1,8 @@
 //! Why the agent cannot start, or cannot go on.
 
 use keelson_process::BoxError;
-use nodeagent_runtime as runtime;
 
-use crate::server;
+use crate::{runtime, server};
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {

@@ -115,7 +115,6 @@ impl Client {
         &self.transport
     }
 
-    #[keelson_process::boxed]
     pub(crate) async fn call(&self, call: Call) -> Result<Bytes, Error> {
         let writes = !matches!(call.verb, Verb::Get | Verb::List);
         let mut options = call.options;
@@ -142,7 +141,6 @@ impl Client {
         Err(Error::Api(status_error(&response.body, response.code)))
     }
 
-    #[keelson_process::boxed]
     pub(crate) async fn watch(
         &self,
         target: wire::Target,

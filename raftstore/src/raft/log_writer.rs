@@ -178,7 +178,7 @@ impl LogWriter {
     ) -> Self {
         let (jobs, mut queue) = tokio::sync::mpsc::unbounded_channel();
         let mut writer = Writer::new(journal, progress, None);
-        keelson_process::spawn(async move {
+        tokio::spawn(async move {
             let mut waiting = None;
             loop {
                 let first = match waiting.take() {

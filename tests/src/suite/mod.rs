@@ -23,11 +23,8 @@ const CLUSTERS_AT_ONCE: usize = 3;
 #[derive(Parser)]
 struct Options {
     /// An empty directory for the logs of tests that fail
-    #[arg(long, default_value = ".", required_unless_present = "only_scenarios")]
-    logs: PathBuf,
-    /// Runs nothing, and succeeds if the words need no unit tests to be built
     #[arg(long)]
-    only_scenarios: bool,
+    logs: PathBuf,
     /// A stage that is over already, as NAME=SECONDS
     #[arg(long)]
     stage: Vec<String>,
@@ -39,11 +36,7 @@ struct Options {
 }
 
 pub fn main() -> ExitCode {
-    let options = Options::parse();
-    if options.only_scenarios {
-        return ExitCode::from(u8::from(!Selection::of(&options.words).has_only_scenarios()));
-    }
-    match run(&options) {
+    match run(&Options::parse()) {
         Ok(report) => {
             println!("{report}");
             if report.is_green() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
@@ -62,8 +55,7 @@ fn run(options: &Options) -> Result<Report> {
         report.stages.push((name.to_owned(), seconds.parse()?));
     }
     let (selection, nextest) = (Selection::of(&options.words), Nextest { cargo: &options.cargo });
-    let unit_tests = if selection.has_only_scenarios() { Vec::new() } else { nextest.list()? };
-    let plan = Plan::new(&selection, &unit_tests)?;
+    let plan = Plan::new(&selection, &nextest.list()?)?;
     if let Some(filter) = &plan.nextest {
         let outcomes = stage(&mut report, "Unit and component tests", || nextest.run(filter, &options.logs))?;
         report.outcomes.extend(outcomes);

@@ -63,7 +63,6 @@ pub struct Report {
     notes: Vec<String>,
 }
 
-#[keelson_process::boxed]
 pub async fn why(
     caller: Caller,
     explain: &Explain,

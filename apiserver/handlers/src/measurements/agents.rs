@@ -82,9 +82,7 @@ impl Agents {
         let mut slots = self.0.lock();
         if slots.is_empty() {
             let agents = self.clone();
-            keelson_process::spawn(
-                async move { keelson_process::supervised!("idle-agents", agents.forget_idle()).await },
-            );
+            tokio::spawn(async move { keelson_process::supervised!("idle-agents", agents.forget_idle()).await });
         }
         slots.entry(node.to_owned()).or_default().clone()
     }

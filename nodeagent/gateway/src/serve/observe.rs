@@ -305,9 +305,7 @@ impl Observer {
         if let (false, Ok(runtime)) = (log.has_writer, tokio::runtime::Handle::try_current()) {
             log.has_writer = true;
             let observer = self.clone();
-            keelson_process::spawn_on(&runtime, async move {
-                keelson_process::supervised!("access-log", observer.write()).await
-            });
+            runtime.spawn(async move { keelson_process::supervised!("access-log", observer.write()).await });
         }
     }
 
@@ -333,6 +331,6 @@ impl Observer {
             }
         };
         // It fails only while the runtime ends.
-        let _ = keelson_process::spawn_blocking(write).await;
+        let _ = tokio::task::spawn_blocking(write).await;
     }
 }

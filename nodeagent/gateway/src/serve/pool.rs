@@ -161,9 +161,7 @@ impl Pool {
             let (sender, connection) = builder.handshake(stream).await.map_err(io::Error::other)?;
             let connection = Arc::new(Mutex::new(connection));
             let sender = Arc::new(Shared { sender, connection: Arc::downgrade(&connection) });
-            keelson_process::spawn(std::future::poll_fn(move |context| {
-                Pin::new(&mut *connection.lock()).poll(context)
-            }));
+            tokio::spawn(std::future::poll_fn(move |context| Pin::new(&mut *connection.lock()).poll(context)));
             self.put(Sender::Http2(sender.clone()), socket.clone(), opened);
             (Sender::Http2(sender), socket)
         } else {
@@ -171,7 +169,7 @@ impl Pool {
             builder.max_buf_size(MAX_HEADER_BYTES as usize);
             let (stream, socket) = self.stream(server).await?;
             let (sender, connection) = builder.handshake(stream).await.map_err(io::Error::other)?;
-            keelson_process::spawn(connection.with_upgrades());
+            tokio::spawn(connection.with_upgrades());
             (Sender::Http1(sender), socket)
         };
         Ok(self.lease(sender, socket, opened, false))
@@ -207,9 +205,7 @@ impl Pool {
             state.idle.push(Idle { sender, socket, opened, is_fresh: true });
             if !std::mem::replace(&mut state.is_swept, true) {
                 let pool = Arc::downgrade(self);
-                keelson_process::spawn(
-                    async move { keelson_process::supervised!("idle-connections", sweep(&pool)).await },
-                );
+                tokio::spawn(async move { keelson_process::supervised!("idle-connections", sweep(&pool)).await });
             }
         }
     }
@@ -261,7 +257,7 @@ impl Drop for Lease {
             pool.put(Sender::Http1(sender), socket, opened);
         } else if let (false, Ok(runtime)) = (sender.is_closed(), tokio::runtime::Handle::try_current()) {
             // Its task has not yet seen that the exchange has ended, or will close it because the exchange was cut short.
-            keelson_process::spawn_on(&runtime, async move {
+            runtime.spawn(async move {
                 if let Ok(Ok(())) = tokio::time::timeout(IDLE, sender.ready()).await {
                     pool.put(Sender::Http1(sender), socket, opened);
                 }

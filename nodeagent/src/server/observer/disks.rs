@@ -14,10 +14,11 @@ use keelson_wire::observation::Strain;
 use keelson_wire::observation::strain::Kind;
 use nix::sys::stat::{major, minor};
 use nix::sys::statvfs::{FsFlags, Statvfs, statvfs};
-use nodeagent_host::untrusted::{await_response, blocking_within, mount_table};
-use nodeagent_pods::context::Context;
-use nodeagent_pods::state_file;
-use nodeagent_resources::{spec, volumes};
+
+use crate::context::Context;
+use crate::pods::state_file;
+use crate::untrusted::{await_response, blocking_within, mount_table};
+use crate::{spec, volumes};
 
 const FULL_PERCENT: u64 = 98;
 const TIMEOUT: Duration = Duration::from_millis(1500);

@@ -28,13 +28,10 @@ where
     F: Fn() -> R + Send + Sync + Clone + 'static,
 {
     let (inbox, receiver) = Inbox::new(spec.mailbox_capacity);
-    start(process, spec, Arc::new(move || Box::new(factory())), Box::new(receiver));
-    inbox
-}
-
-fn start(process: &Process, spec: Spec, factory: Factory, inbox: Box<dyn AnyInbox>) {
+    let factory: Factory = Arc::new(move || Box::new(factory()));
     let supervisor = Supervisor { arbiters: process.arbiters.clone(), failures: VecDeque::new(), spec, factory };
-    super::vital::spawn("actor-supervisor", supervisor.serve(inbox, process.shutdown.clone()));
+    super::vital::spawn("actor-supervisor", supervisor.serve(Box::new(receiver), process.shutdown.clone()));
+    inbox
 }
 
 /// Says that an actor has exceeded its restart limit, and what is to follow.
@@ -213,13 +210,11 @@ impl actix::Actor for Host {
 }
 
 /// The actix message that hands a piece of work to a [`Host`], together with the means to abort it.
+#[derive(Message)]
+#[rtype(result = "Outcome")]
 struct Deliver {
     work: Work,
     registration: futures::future::AbortRegistration,
-}
-
-impl Message for Deliver {
-    type Result = Outcome;
 }
 
 impl Handler<Deliver> for Host {
@@ -258,11 +253,9 @@ impl Handler<Deliver> for Host {
 }
 
 /// The actix message that stops a [`Host`].
+#[derive(Message)]
+#[rtype(result = "()")]
 struct Retire;
-
-impl Message for Retire {
-    type Result = ();
-}
 
 impl Handler<Retire> for Host {
     type Result = ();

@@ -1,4 +1,0 @@
-//! The client against a server over gRPC.
-
-mod leader;
-mod wire;

@@ -1,4 +1,0 @@
-//! Rule sets against the real kernel.
-
-mod barriers;
-mod kernel;

@@ -1,4 +1,0 @@
-//! Actors and tasks through the crate's public API.
-
-mod supervision;
-mod tasks;
