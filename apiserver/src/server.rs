@@ -117,7 +117,7 @@ pub(crate) async fn serve(
     let cache = Cache::start(&registry, &store, metrics.clone(), store_check, ready, fail(&process));
     if options.etcd_compaction_interval > 0 {
         let interval = Duration::from_secs(options.etcd_compaction_interval);
-        tokio::spawn(crate::storage::compaction::run(store.clone(), cache.clone(), interval));
+        keelson_process::spawn(crate::storage::compaction::run(store.clone(), cache.clone(), interval));
     }
     let authorizer = Modes::configured(security.authorization, &registry, &cache);
     let pipeline = Arc::new(Pipeline {

@@ -9,10 +9,11 @@ use k8s_openapi::api::apps::v1::{ControllerRevision, DaemonSet, Deployment, Repl
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::{ReplicationController, Taint};
 use keelson_client::Object;
+use keelson_client::codecs::from_value;
 use keelson_client::questions::Reply;
 use keelson_questions::controllers::{Question, Step, Workload};
 use serde::de::DeserializeOwned;
-use serde_json::{Result, Value, from_value, json};
+use serde_json::{Result, Value, json};
 
 use crate::cluster::garbage::decide::{Decision, Owner, Policy, decide};
 use crate::cluster::garbage::graph::Graph;

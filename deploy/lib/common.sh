@@ -2,6 +2,7 @@
 
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 readonly here
+source "$here/deploy/lib/compile.sh"
 
 say() { printf '\n== %s\n' "$*"; }
 

@@ -7,15 +7,14 @@ use std::time::Duration;
 
 use keelson_copier::frame;
 use keelson_process::BoxError;
+use nodeagent_pods::context::Context;
+use nodeagent_pods::dispatcher::Directory;
+use nodeagent_pods::message::Message;
+use nodeagent_resources::spec;
+use nodeagent_resources::volumes::claimed;
 use nodeagent_volumes::moves::Notice;
 use tokio::net::UnixStream;
 use tokio::process::{Child, Command};
-
-use crate::context::Context;
-use crate::pods::dispatcher::Directory;
-use crate::pods::message::Message;
-use crate::spec;
-use crate::volumes::claimed;
 
 /// A copier's output is passed on in pieces of this size. The allocator would map larger buffers anew each time.
 pub const PIECE_BYTES: usize = 48 << 10;

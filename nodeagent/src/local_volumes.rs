@@ -14,13 +14,12 @@ use keelson_objects::storage::damage::{DATA_LOST, DATA_PRESENT};
 use keelson_objects::storage::directories::{FINALIZER, NODE};
 use keelson_objects::storage::kept::KEEP_DELETED;
 use keelson_process::BoxError;
+use nodeagent_host::machine::pressure::{Readings, Thresholds};
+use nodeagent_host::untrusted::blocking_within;
+use nodeagent_pods::context::Context;
+use nodeagent_resources::volumes::directories::Directories;
+use nodeagent_resources::volumes::{provision, room};
 use serde_json::json;
-
-use crate::context::Context;
-use crate::machine::pressure::{Readings, Thresholds};
-use crate::untrusted::blocking_within;
-use crate::volumes::directories::Directories;
-use crate::volumes::{provision, room};
 
 /// What could not be removed, or was in use, is tried again after this.
 const AGAIN: Duration = Duration::from_secs(5);

@@ -37,7 +37,7 @@ pub struct Options {
     #[arg(long)]
     pub node_ip: Option<DualStack<IpAddr>>,
     #[command(flatten)]
-    pub(crate) cloud: crate::cloud::Cloud,
+    pub(crate) cloud: nodeagent_pods::cloud::Cloud,
     /// Directory for pod volumes and the agent's state.
     #[arg(long, default_value = "/var/lib/keelson/kubelet")]
     pub root_dir: PathBuf,
@@ -62,7 +62,7 @@ pub struct Options {
     pub runtime_root: Option<PathBuf>,
     /// Handlers that a RuntimeClass may name, beside those that are found installed: NAME=SHIM, NAME=/BINARY, or NAME= with
     /// settings, e.g. vm=shim=io.containerd.kata.v2;config=/etc/vm.toml;pod-annotations=io.katacontainers.*
-    #[arg(long, value_delimiter = ',', value_parser = crate::runtime::handlers::validate_flag)]
+    #[arg(long, value_delimiter = ',', value_parser = nodeagent_runtime::handlers::validate_flag)]
     pub runtime_handler: Vec<String>,
     /// Serving certificate of the agent's API (logs, exec, attach, port-forward, metrics).
     #[arg(long, visible_alias = "cert")]
@@ -126,8 +126,8 @@ pub struct Options {
     #[arg(long, value_delimiter = ',')]
     pub kube_reserved: Vec<String>,
     /// CPUs that no pod gets for itself, e.g. 0-1. Their number replaces cpu in --kube-reserved and --system-reserved.
-    #[arg(long, value_name = "LIST", value_parser = crate::cpus::list::parse)]
-    pub reserved_cpus: Option<crate::cpus::list::CpuSet>,
+    #[arg(long, value_name = "LIST", value_parser = nodeagent_resources::cpus::list::parse)]
+    pub reserved_cpus: Option<nodeagent_resources::cpus::list::CpuSet>,
     /// With "static", a container of a Guaranteed pod that requests whole CPUs gets them for itself.
     #[arg(long, default_value = "none", value_parser = ["none", "static"])]
     pub cpu_manager_policy: String,
@@ -322,7 +322,7 @@ impl Options {
         let care = json!({
             "systemReserved": map(&self.system_reserved, '='),
             "kubeReserved": map(&self.kube_reserved, '='),
-            "reservedSystemCPUs": self.reserved_cpus.as_ref().map(crate::cpus::list::text),
+            "reservedSystemCPUs": self.reserved_cpus.as_ref().map(nodeagent_resources::cpus::list::text),
             "cpuManagerPolicy": self.cpu_manager_policy,
             "memorySwap": {"swapBehavior": self.swap_behavior},
             "enforceNodeAllocatable": self.enforce_node_allocatable,
@@ -346,8 +346,9 @@ impl Options {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use clap::CommandFactory as _;
+
+    use super::*;
 
     #[test]
     fn the_flags_do_not_contradict_one_another() {

@@ -9,13 +9,13 @@ use std::time::{Duration, Instant};
 use k8s_openapi::api::core::v1::PersistentVolume;
 use keelson_client::informer::Informer;
 use keelson_client::local_volumes::{capacity_bytes, image_mode};
+use nodeagent_host::machine::pressure::Readings;
+use nodeagent_host::untrusted::{FILE_SYSTEM_TIMEOUT, blocking_within};
+use nodeagent_pods::context::Context;
+use nodeagent_resources::volumes::claimed::path_on_node;
+use nodeagent_runtime::Space;
 
-use crate::context::Context;
 use crate::local_volumes::{is_wanted, subject};
-use crate::machine::pressure::Readings;
-use crate::runtime::Space;
-use crate::untrusted::{FILE_SYSTEM_TIMEOUT, blocking_within};
-use crate::volumes::claimed::path_on_node;
 
 const POLL: Duration = Duration::from_secs(10);
 /// Other files may have gone while a volume has grown, and events expire after an hour.

@@ -30,6 +30,7 @@ pub fn process() -> ExitCode {
         Ok(options) => options,
         Err(error) => error.exit(),
     };
-    let telemetry = options.telemetry.clone();
+    let mut telemetry = options.telemetry.clone();
+    telemetry.log_level = crate::log_filter::with_crates(&telemetry.log_level);
     keelson_process::main("nodeagent", &telemetry, |process| crate::run::run(options, process))
 }

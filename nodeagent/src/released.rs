@@ -2,36 +2,32 @@
 //! later feature. Each is a thin layer over what the agent calls.
 
 pub mod options;
+pub mod paths;
 
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Instant;
 
 use futures::future::BoxFuture;
 use ipnet::IpNet;
-use k8s_openapi::api::core::v1::{Container, Node, Pod};
+use k8s_openapi::api::core::v1::Node;
 use keelson_client::informer::Informer;
 use keelson_process::BoxError;
 use keelson_process::identity::TlsFiles;
+use nodeagent_host::machine::pressure::{Readings, Shortage};
+use nodeagent_pods::context::Context;
+use nodeagent_pods::dispatcher::Directory;
 use tokio::sync::{Notify, mpsc, oneshot};
 
-use crate::context::Context;
 use crate::eviction::{Evictor, Soft};
 use crate::images::collector::{self, Policy};
-use crate::machine::pressure::{Lasting, Pressure, Readings, Shortage};
-use crate::network::{self, Network};
 use crate::node::cni_config::{self, Outcome};
 use crate::node::heartbeat::Heartbeat;
 use crate::node::routes::{self, Kernel, Notices, Uplink, Way, Ways};
 use crate::node::{forwarding, watch};
-use crate::node_facts::ClusterDns;
-use crate::pods::dispatcher::Directory;
-use crate::pods::dns;
-use crate::pods::security::{self, Defaults};
-use crate::runtime::{self, ContainerSpec, DnsConfig, Runtime, Sandbox, SandboxSpec, Security};
 use crate::server;
 use crate::usage::Meter;
 
@@ -39,13 +35,6 @@ impl Soft {
     #[deprecated = "use `evaluate`"]
     pub fn judge(&mut self, readings: &Readings, now: Instant) -> Option<(Shortage, bool)> {
         self.evaluate(readings, now)
-    }
-}
-
-impl Lasting {
-    #[deprecated = "use `evaluate`"]
-    pub fn judge(&mut self, short: Pressure, now: Instant) -> Pressure {
-        self.evaluate(short, now)
     }
 }
 
@@ -168,59 +157,6 @@ impl Notices {
     }
 }
 
-impl Network {
-    pub async fn add(&self, pod: &network::Pod<'_>) -> Result<Vec<IpAddr>, network::Error> {
-        self.add_with(pod, None).await
-    }
-}
-
-impl Runtime {
-    pub async fn connect(options: runtime::Options) -> Result<Runtime, runtime::Error> {
-        Self::connect_on(options, std::net::Ipv4Addr::LOCALHOST.into()).await
-    }
-
-    pub async fn create_sandbox(&self, spec: &SandboxSpec) -> Result<Sandbox, runtime::Error> {
-        self.create_sandbox_with(spec, Default::default()).await
-    }
-
-    pub async fn create_container(
-        &self,
-        sandbox: &Sandbox,
-        spec: &ContainerSpec,
-    ) -> Result<runtime::Container, runtime::Error> {
-        self.create_container_with(sandbox, spec, Default::default()).await
-    }
-
-    pub async fn start_container(&self, id: &str) -> Result<runtime::Container, runtime::Error> {
-        self.start_container_with(id, Default::default(), || Ok(())).await
-    }
-
-    /// What a container wrote over its image, and its logs.
-    pub async fn space(&self, container: &runtime::Container) -> Result<runtime::Space, runtime::Error> {
-        let logs =
-            runtime::Space::of_logs(container).await.map_err(runtime::Error::io("measuring", &container.log_path))?;
-        Ok([self.written(container).await?, logs].into_iter().sum())
-    }
-
-    pub fn keep_pods_in(&self, subnet: IpNet) {
-        self.keep_pods_in_all(&[subnet]);
-    }
-}
-
-/// On a node with the kubelet's defaults.
-pub fn merged(pod: &Pod, container: &Container) -> Security {
-    security::merged_with(
-        pod,
-        container,
-        Defaults { seccomp_profiles: Path::new("/var/lib/kubelet/seccomp"), seccomp: false },
-    )
-}
-
-/// [`dns::config_and_warnings`] without the warnings.
-pub fn dns_config(pod: &Pod, cluster: &ClusterDns, host: &DnsConfig) -> DnsConfig {
-    dns::config_and_warnings(pod, cluster, host).0
-}
-
 /// Opens the port; the future serves until the process stops.
 pub async fn open(
     context: Context,
@@ -242,29 +178,26 @@ pub async fn open_with(
     server::open_traced(context, directory, meter, address, files, None).await
 }
 
-/// [`crate::spec`] under its released name, and in the terms of what the agent has seen and remembers of a pod.
+/// [`nodeagent_resources::spec`] under its released name, and in the terms of what the agent has seen and remembers of a pod.
 pub mod spec {
     use k8s_openapi::api::core::v1::{Container, Pod};
-
-    use crate::pods::memory::PodVerdict;
-    use crate::pods::observation::Exit;
-
-    pub use crate::spec::*;
+    use nodeagent_pods::memory::PodVerdict;
+    use nodeagent_pods::observation::Exit;
+    pub use nodeagent_resources::spec::*;
 
     pub fn should_restart(pod: &Pod, container: &Container, role: Role, exit: &Exit) -> bool {
-        crate::spec::should_restart(pod, container, role, exit.code)
+        nodeagent_resources::spec::should_restart(pod, container, role, exit.code)
     }
 
     pub fn grace_seconds(pod: &Pod, verdict: Option<&PodVerdict>) -> i64 {
-        crate::spec::grace_seconds(pod, verdict.and_then(|verdict| verdict.grace))
+        nodeagent_resources::spec::grace_seconds(pod, verdict.and_then(|verdict| verdict.grace))
     }
 }
 
 pub mod local_volumes {
     use keelson_process::BoxError;
-
-    use crate::context::Context;
-    use crate::volumes::directories::Directories;
+    use nodeagent_pods::context::Context;
+    use nodeagent_resources::volumes::directories::Directories;
 
     /// Runs until the process stops.
     pub async fn run(context: Context, directories: Directories) -> Result<(), BoxError> {

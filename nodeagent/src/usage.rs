@@ -9,11 +9,10 @@ use std::time::{Duration, Instant, SystemTime};
 
 use keelson_process::BoxError;
 use keelson_wire::node::{Measurement, Usage, measurement};
+use nodeagent_host::machine::readings::{busy, meminfo};
+use nodeagent_pods::context::Context;
+use nodeagent_runtime::{Container, ContainerFilter, ContainerState};
 use parking_lot::Mutex;
-
-use crate::context::Context;
-use crate::machine::readings::{busy, meminfo};
-use crate::runtime::{Container, ContainerFilter, ContainerState};
 
 /// Upstream's agent samples as often.
 const PERIOD: Duration = Duration::from_secs(10);

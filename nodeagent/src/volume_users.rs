@@ -4,13 +4,12 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
 use keelson_client::storage::claim_of;
-
-use crate::context::Context;
-use crate::pods::dispatcher::Directory;
-use crate::spec;
-use crate::untrusted::blocking;
-use crate::volumes::claimed;
-use crate::volumes::provision::Fence;
+use nodeagent_host::untrusted::blocking;
+use nodeagent_pods::context::Context;
+use nodeagent_pods::dispatcher::Directory;
+use nodeagent_resources::spec;
+use nodeagent_resources::volumes::claimed;
+use nodeagent_resources::volumes::provision::Fence;
 
 /// Returns a fence that keeps pods from the volume, if none has it now.
 pub async fn fence_if_unused(

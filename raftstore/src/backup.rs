@@ -30,7 +30,7 @@ pub fn stream(
     header: impl Fn(i64) -> ResponseHeader + Send + 'static,
 ) -> Pin<Box<dyn Stream<Item = Result<SnapshotResponse, Status>> + Send>> {
     let (blobs, stream) = mpsc::channel(4);
-    tokio::task::spawn_blocking(move || {
+    keelson_process::spawn_blocking(move || {
         if let Err(error) = send(header, &machine.pinned_state(), &blobs) {
             tracing::error!(%error, "a backup failed");
             let _ = blobs.blocking_send(Err(Status::internal(error.to_string())));

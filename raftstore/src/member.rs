@@ -146,7 +146,7 @@ async fn start_with(
         client_urls: consensus.advertised(client_urls(&options)),
     };
     let (own, shutdown) = (consensus.clone(), process.shutdown.clone());
-    tokio::spawn(async move { supervised!("introduction", introduce(&own, &attributes, &shutdown)).await });
+    keelson_process::spawn(async move { supervised!("introduction", introduce(&own, &attributes, &shutdown)).await });
     ready.set_ok();
     tracing::info!(?client_addresses, "ready for clients");
     Ok(Running { consensus, client_addresses })
@@ -155,7 +155,7 @@ async fn start_with(
 /// A task that went on would keep the database open.
 fn spawn_until_shutdown(process: &Process, task: impl Future<Output = ()> + Send + 'static) {
     let shutdown = process.shutdown.clone();
-    tokio::spawn(async move { shutdown.token().run_until_cancelled(task).await });
+    keelson_process::spawn(async move { shutdown.token().run_until_cancelled(task).await });
 }
 
 impl Running {
@@ -169,7 +169,7 @@ impl Running {
         self.consensus.stop().await;
         let machine = self.consensus.machine().clone();
         if outcome.is_ok()
-            && let Ok(Err(error)) = tokio::task::spawn_blocking(move || machine.checkpoint()).await
+            && let Ok(Err(error)) = keelson_process::spawn_blocking(move || machine.checkpoint()).await
         {
             tracing::warn!(%error, "the last checkpoint failed; the log has everything");
         }
@@ -202,7 +202,7 @@ fn start_roles(
     });
     for (inbox, turn) in [(expirer, LEASE_TURN), (housekeeper, HOUSEKEEPING_TURN)] {
         let shutdown = process.shutdown.clone();
-        tokio::spawn(async move {
+        keelson_process::spawn(async move {
             supervised!("timer", async {
                 while shutdown.token().run_until_cancelled(keelson_process::next_poll(turn)).await.is_some() {
                     // A turn that is still under way makes the next one needless.

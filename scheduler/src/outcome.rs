@@ -120,7 +120,7 @@ impl Outcomes {
         Ending: Future<Output = ()> + Send,
     {
         let outcomes = self.clone();
-        tokio::spawn(async move {
+        keelson_process::spawn(async move {
             let rejection = |why| BindFailure { why, is_gone: false };
             let binding = async {
                 match binder {
@@ -150,7 +150,7 @@ impl Outcomes {
         Done: FnOnce(Result<Written, Error>) + Send + 'static,
     {
         let outcomes = self.clone();
-        tokio::spawn(async move {
+        keelson_process::spawn(async move {
             let result = outcomes.write_plan(&pod, &node, &plan).await;
             done(result);
         });
@@ -211,7 +211,7 @@ impl Outcomes {
 
     fn say_why(&self, pod: Arc<PodInfo>, reason: &'static str, message: String, nominated: Option<String>) {
         let outcomes = self.clone();
-        tokio::spawn(async move {
+        keelson_process::spawn(async move {
             let _slot = outcomes.slots.acquire().await;
             outcomes.tell(&pod, &pod, EventType::Warning, "FailedScheduling", message.clone());
             let Some(patch) = status_patch(&pod, reason, &message, nominated.as_deref()) else { return };
@@ -229,7 +229,7 @@ impl Outcomes {
     /// Takes back a promise that somebody more important has made void.
     pub(crate) fn end_nomination(&self, pod: Arc<PodInfo>) {
         let outcomes = self.clone();
-        tokio::spawn(async move {
+        keelson_process::spawn(async move {
             let _slot = outcomes.slots.acquire().await;
             let patch = json!({"metadata": {"uid": pod.uid()}, "status": {"nominatedNodeName": null}});
             let api = outcomes.client.namespaced::<Pod>(&pod.key.namespace);
@@ -245,7 +245,7 @@ impl Outcomes {
     /// Deletes the victims of a preemption, each with a condition that says why.
     pub(crate) fn evict(&self, preemptor: Arc<PodInfo>, candidate: Candidate) {
         let outcomes = self.clone();
-        tokio::spawn(async move {
+        keelson_process::spawn(async move {
             for victim in candidate.victims.iter().filter(|victim| !victim.is_terminating()) {
                 let _slot = outcomes.slots.acquire().await;
                 match outcomes.delete_victim(victim, preemptor.scheduler_name()).await {

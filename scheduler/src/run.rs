@@ -137,22 +137,42 @@ async fn schedule(
         }
     };
     let inbox = supervise(process, Spec::new("scheduler"), factory);
-    tokio::spawn(feed(caches.namespaces.subscribe(), inbox.clone(), shutdown.clone(), Message::Namespaces));
-    tokio::spawn(feed(caches.nodes.subscribe(), inbox.clone(), shutdown.clone(), Message::Nodes));
-    tokio::spawn(feed(caches.classes.subscribe(), inbox.clone(), shutdown.clone(), Message::Classes));
-    tokio::spawn(feed(caches.drivers.subscribe(), inbox.clone(), shutdown.clone(), Message::Drivers));
-    tokio::spawn(feed(caches.driver_nodes.subscribe(), inbox.clone(), shutdown.clone(), Message::DriverNodes));
-    tokio::spawn(feed(caches.capacities.subscribe(), inbox.clone(), shutdown.clone(), Message::Capacities));
-    tokio::spawn(feed(caches.budgets.subscribe(), inbox.clone(), shutdown.clone(), Message::Budgets));
-    tokio::spawn(feed(caches.volumes.subscribe(), inbox.clone(), shutdown.clone(), Message::Volumes));
-    tokio::spawn(feed(caches.claims.subscribe(), inbox.clone(), shutdown.clone(), Message::Claims));
-    tokio::spawn(feed(caches.devices.classes.subscribe(), inbox.clone(), shutdown.clone(), Message::DeviceClasses));
-    tokio::spawn(feed(caches.devices.slices.subscribe(), inbox.clone(), shutdown.clone(), Message::ResourceSlices));
-    tokio::spawn(feed(caches.devices.claims.subscribe(), inbox.clone(), shutdown.clone(), Message::ResourceClaims));
-    tokio::spawn(feed(caches.devices.rules.subscribe(), inbox.clone(), shutdown.clone(), |_| {
+    keelson_process::spawn(feed(caches.namespaces.subscribe(), inbox.clone(), shutdown.clone(), Message::Namespaces));
+    keelson_process::spawn(feed(caches.nodes.subscribe(), inbox.clone(), shutdown.clone(), Message::Nodes));
+    keelson_process::spawn(feed(caches.classes.subscribe(), inbox.clone(), shutdown.clone(), Message::Classes));
+    keelson_process::spawn(feed(caches.drivers.subscribe(), inbox.clone(), shutdown.clone(), Message::Drivers));
+    keelson_process::spawn(feed(
+        caches.driver_nodes.subscribe(),
+        inbox.clone(),
+        shutdown.clone(),
+        Message::DriverNodes,
+    ));
+    keelson_process::spawn(feed(caches.capacities.subscribe(), inbox.clone(), shutdown.clone(), Message::Capacities));
+    keelson_process::spawn(feed(caches.budgets.subscribe(), inbox.clone(), shutdown.clone(), Message::Budgets));
+    keelson_process::spawn(feed(caches.volumes.subscribe(), inbox.clone(), shutdown.clone(), Message::Volumes));
+    keelson_process::spawn(feed(caches.claims.subscribe(), inbox.clone(), shutdown.clone(), Message::Claims));
+    keelson_process::spawn(feed(
+        caches.devices.classes.subscribe(),
+        inbox.clone(),
+        shutdown.clone(),
+        Message::DeviceClasses,
+    ));
+    keelson_process::spawn(feed(
+        caches.devices.slices.subscribe(),
+        inbox.clone(),
+        shutdown.clone(),
+        Message::ResourceSlices,
+    ));
+    keelson_process::spawn(feed(
+        caches.devices.claims.subscribe(),
+        inbox.clone(),
+        shutdown.clone(),
+        Message::ResourceClaims,
+    ));
+    keelson_process::spawn(feed(caches.devices.rules.subscribe(), inbox.clone(), shutdown.clone(), |_| {
         Message::DeviceTaintRules
     }));
-    tokio::spawn(feed(pods, inbox.clone(), shutdown.clone(), Message::Pods));
+    keelson_process::spawn(feed(pods, inbox.clone(), shutdown.clone(), Message::Pods));
     tokio::select! {
         () = supervised!("scheduler-turns", give_turns(&inbox, &turns.now, &mut next_turn, &mut heard, shutdown)) => {}
         () = supervised!("volume-targets", crate::moves::run(client, &caches, &profiles)) => {}

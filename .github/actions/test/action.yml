@@ -1,5 +1,5 @@
 name: Test
-description: Runs .ci/run as root, with the compiled dependencies of earlier runs.
+description: Runs .ci/run as root, with what earlier runs have compiled.
 
 inputs:
   arguments:
@@ -24,7 +24,7 @@ runs:
         path: |
           ~/.cargo/registry
           ~/keelson-ci
-        key: build-${{ runner.arch }}-${{ hashFiles('Cargo.lock', 'Cargo.toml', '.cargo/config.toml') }}
+        key: build-${{ runner.arch }}-${{ github.sha }}
         restore-keys: build-${{ runner.arch }}-
     # The runner's home stays, because the toolchain is there.
     - name: Run the tests
@@ -43,7 +43,3 @@ runs:
       with:
         name: logs-${{ github.job }}-${{ strategy.job-index }}
         path: ~/keelson-ci/target/test-logs
-    # The next run removes them anyway.
-    - name: Leave Keelson's own crates out of the cache
-      shell: bash
-      run: cargo clean --quiet --locked --workspace --target-dir ~/keelson-ci/target

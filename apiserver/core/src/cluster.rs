@@ -182,6 +182,7 @@ impl Cluster {
     }
 
     /// The cached object, or that of the store where the cache has none: it may not know yet what was made a moment ago.
+    #[keelson_process::boxed]
     pub async fn find(
         &self,
         group: &str,
@@ -202,6 +203,7 @@ impl Cluster {
     }
 
     /// The object as of now (a read-index round trip first). `Ok(None)`: it does not exist.
+    #[keelson_process::boxed]
     pub async fn current(
         &self,
         group: &str,

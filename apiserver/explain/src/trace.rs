@@ -30,6 +30,7 @@ pub struct Trace {
 
 /// Returns the trace of the last spec change of the object that `parameters` name, with the spans from the servers and
 /// from its pods' nodes. For a CronJob it uses the latest Job's trace.
+#[keelson_process::boxed]
 pub async fn trace(caller: &Caller, explain: &Explain, parameters: &Parameters) -> Result<Trace, StatusError> {
     static TURNS: Turns = Turns::new(2);
     let _turn = TURNS.take(&caller.user).await;

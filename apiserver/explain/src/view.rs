@@ -43,6 +43,8 @@ pub use visible::{Lookup, Source, Visible};
 /// Of the work itself. It goes on when its client has left, and others wait for it.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
+type AnyOutput = Box<dyn std::any::Any + Send>;
+
 pub struct View {
     visible: Visible,
     caller: Caller,
@@ -105,6 +107,16 @@ impl View {
         limit: Duration,
         work: impl Future<Output = Result<Output, StatusError>> + Send + 'static,
     ) -> Result<Output, StatusError> {
+        let erased = async move { Ok(Box::new(work.await?) as AnyOutput) };
+        Ok(*self.wait_erased(limit, Box::pin(erased))?.downcast().expect("the work returns this type"))
+    }
+
+    /// tokio's task would be compiled for each type of output.
+    fn wait_erased(
+        &self,
+        limit: Duration,
+        work: futures::future::BoxFuture<'static, Result<AnyOutput, StatusError>>,
+    ) -> Result<AnyOutput, StatusError> {
         let limit = limit.min(self.time_left());
         let done = self.runtime.block_on(self.runtime.spawn(async move { tokio::time::timeout(limit, work).await }));
         done.map_err(StatusError::internal)?.unwrap_or_else(|_| Err(StatusError::timeout("no response in time", 0)))

@@ -72,6 +72,7 @@ struct Query {
     shows_secrets: bool,
 }
 
+#[keelson_process::boxed]
 pub async fn list(history: &Arc<History>, caller: &Caller, parameters: &Parameters) -> Result<Changes, StatusError> {
     let name = Name::from(parameters);
     let limit =

@@ -73,6 +73,7 @@ fn forgotten(name: &Name) -> StatusError {
 }
 
 /// `GET history/object`: the object as of one of its revisions.
+#[keelson_process::boxed]
 pub async fn revision(history: &Arc<History>, caller: &Caller, parameters: &Parameters) -> Result<Value, StatusError> {
     let name = Name::from(parameters);
     let revision: i64 = parameters.get("revision").parse().map_err(|_| StatusError::bad_request("name a revision"))?;
@@ -89,6 +90,7 @@ pub async fn revision(history: &Arc<History>, caller: &Caller, parameters: &Para
 }
 
 /// `GET history/deleted`: the object's last deletion.
+#[keelson_process::boxed]
 pub async fn last(history: &Arc<History>, caller: &Caller, parameters: &Parameters) -> Result<Deleted, StatusError> {
     let name = Name::from(parameters);
     let _turn = QUERIES.take(&caller.user).await;

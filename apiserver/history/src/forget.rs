@@ -42,6 +42,7 @@ async fn requests(store: &Store) -> Result<(Vec<Request>, i64), crate::storage::
 }
 
 /// `POST history/forget`. Returns when this server's files no longer have the values.
+#[keelson_process::boxed]
 pub async fn request(history: &History, caller: &Caller, parameters: &Parameters) -> Result<Forgotten, StatusError> {
     let name = Name::from(parameters);
     caller

@@ -109,6 +109,7 @@ impl Past {
     }
 
     /// The custom kinds of that time: all, or those of the definition with this name.
+    #[keelson_process::boxed]
     pub async fn custom_kinds(&self, cluster: &Cluster, name: &str) -> Result<Vec<Arc<Kind>>, StatusError> {
         let kind =
             cluster.registry().served_resource(DEFINITIONS.group, DEFINITIONS.resource).expect("a built-in kind");
@@ -120,6 +121,7 @@ impl Past {
     }
 
     /// What a `get`, `list` or `watch` would have begun with, and warnings.
+    #[keelson_process::boxed]
     pub async fn list(
         &self,
         caller: &Caller,

@@ -117,7 +117,7 @@ pub fn file(
     Ok(futures::stream::try_unfold(0, move |offset| {
         let (file, mut chunk) = (file.clone(), vec![0; CHUNK.min(length - offset) as usize]);
         async move {
-            let chunk = tokio::task::spawn_blocking(move || file.read_exact_at(&mut chunk, offset).map(|()| chunk));
+            let chunk = keelson_process::spawn_blocking(move || file.read_exact_at(&mut chunk, offset).map(|()| chunk));
             let chunk = Bytes::from(chunk.await??);
             Ok((!chunk.is_empty()).then(|| (chunk.clone(), offset + chunk.len() as u64)))
         }

@@ -38,6 +38,7 @@ const ROOT_END: &str = "/registry0";
 const BEATING: [&[u8]; 2] = [b"/registry/leases/", b"/registry/minions/"];
 
 /// Runs until it is dropped.
+#[keelson_process::boxed]
 pub async fn record(history: Option<&Arc<History>>, cluster: &Cluster) {
     let Some(history) = history else { return std::future::pending().await };
     let mut backoff = BACKOFF;
@@ -55,6 +56,7 @@ pub async fn record(history: Option<&Arc<History>>, cluster: &Cluster) {
 }
 
 /// After the last request.
+#[keelson_process::boxed]
 pub async fn finish(history: Option<&Arc<History>>, cluster: &Cluster) {
     let Some(history) = history else { return };
     let (mut recorder, batch) = (Recorder { history, cluster, last_stamp: 0 }, cluster.cache().tap().take());

@@ -100,7 +100,7 @@ impl History {
         // The permit goes along, since the scan goes on if the client leaves.
         let permit = self.readers.clone().acquire_owned().await.map_err(StatusError::internal)?;
         let (history, view) = (self.clone(), view.clone());
-        let scanned = tokio::task::spawn_blocking(move || (scan(&history, &view), permit).0);
+        let scanned = keelson_process::spawn_blocking(move || (scan(&history, &view), permit).0);
         scanned.await.map_err(StatusError::internal)?.map_err(|error| match error.kind() {
             io::ErrorKind::OutOfMemory => StatusError::request_entity_too_large(error),
             _ if Damaged::is_in(&error) => {
@@ -120,7 +120,7 @@ impl History {
         change: impl FnOnce(&Archive) -> io::Result<Output> + Send + 'static,
     ) -> io::Result<Output> {
         let history = self.clone();
-        tokio::task::spawn_blocking(move || {
+        keelson_process::spawn_blocking(move || {
             let output = change(&history.archive);
             if output.as_ref().is_err_and(Damaged::is_in) {
                 history.archive.suspect_damage();

@@ -47,6 +47,7 @@ fn samples_of(annotations: &Value) -> Vec<Bytes> {
 }
 
 /// For this server's Lease, which has these annotations now.
+#[keelson_process::boxed]
 pub(crate) async fn annotation(store: &Store, annotations: &Value) -> Option<String> {
     let published = samples_of(annotations);
     let samples = store.secret_providers().samples(&published).await.unwrap_or(published);
@@ -102,6 +103,7 @@ async fn repeatedly(store: &Store, server: Server) -> Result<(), Failure> {
     check(store, server).await
 }
 
+#[keelson_process::boxed]
 async fn check(store: &Store, server: Server) -> Result<(), Failure> {
     let (own, mismatch) = (store.secret_providers(), |what: String| Failure::Mismatch(format!("{what}; {ADVICE}")));
     let request =

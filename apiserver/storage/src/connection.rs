@@ -290,7 +290,7 @@ async fn unary_calls(calls: &mut mpsc::Receiver<Pending>, channel: Channel) -> E
         };
         let Some(pending) = pending else { return End::Finished };
         let (channel, lost) = (channel.clone(), lost.clone());
-        tokio::spawn(async move {
+        keelson_process::spawn(async move {
             let _slot = slot;
             let result = tokio::select! {
                 result = unary::call(channel, pending.request) => result,

@@ -66,6 +66,7 @@ impl Endpoints {
     }
 
     /// A fresh connection to the first endpoint that accepts one, beginning with the one that worked last.
+    #[keelson_process::boxed]
     pub async fn connect(&self) -> Result<Connection, Error> {
         let mut reasons = Vec::new();
         for _ in self.choice.all() {

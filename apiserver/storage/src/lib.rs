@@ -100,14 +100,19 @@ pub struct Store {
 impl Store {
     /// Starts the task on the present tokio runtime. It ends with the last handle; `failed` is called if it ends otherwise.
     pub fn start(endpoints: Endpoints, failed: impl Fn(String) + Send + Sync + 'static) -> Store {
+        Store::start_tasks(endpoints, Arc::new(failed))
+    }
+
+    /// It is not generic, so that the tasks are compiled and optimized in this crate.
+    fn start_tasks(endpoints: Endpoints, failed: Arc<dyn Fn(String) + Send + Sync>) -> Store {
         let endpoints = Arc::new(endpoints);
         keelson_process::spawn(discovery::run(Arc::downgrade(&endpoints)));
-        let (connection_endpoints, failed) = (endpoints.clone(), Arc::new(failed));
+        let connection_endpoints = endpoints.clone();
         let queues = PerThread::new(move || {
             let (queue, calls) = mpsc::channel(QUEUE);
-            let task = tokio::spawn(connection::run(calls, connection_endpoints.clone()));
+            let task = keelson_process::spawn(connection::run(calls, connection_endpoints.clone()));
             let failed = failed.clone();
-            tokio::spawn(async move {
+            keelson_process::spawn(async move {
                 // One that was cancelled went with its runtime.
                 if let Err(error) = task.await
                     && error.is_panic()
@@ -165,6 +170,7 @@ impl Store {
     }
 
     /// A value that cannot be decrypted comes as a marker, which begins with `k8s:enc:`.
+    #[keelson_process::boxed]
     pub async fn range(&self, request: RangeRequest) -> Result<RangeResponse, Error> {
         Ok(self.decrypted_range(request).await?.0)
     }
@@ -182,6 +188,7 @@ impl Store {
     }
 
     /// The newest value of one key and the store's revision at that time. A value that cannot be decrypted is an error.
+    #[keelson_process::boxed]
     pub async fn get(&self, key: &str) -> Result<(Option<Stored>, i64), Error> {
         self.get_with_staleness(key).await.map(|(stored, revision, _)| (stored, revision))
     }
@@ -222,6 +229,7 @@ impl Store {
     }
 
     /// Commits the write, or says what stood in its way. `Err` means that the outcome is unknown or the store is away.
+    #[keelson_process::boxed]
     pub async fn commit(&self, write: &Write) -> Result<Outcome, Error> {
         self.commit_by(write, None).await
     }

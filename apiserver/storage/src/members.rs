@@ -29,6 +29,7 @@ pub struct MemberStatus {
 }
 
 impl Store {
+    #[keelson_process::boxed]
     async fn list_members(&self) -> Result<Vec<Member>, Error> {
         let mut client = ClusterClient::new(self.endpoints.connect().await?.channel);
         let listed = timeout(TIMEOUT, client.member_list(MemberListRequest { linearizable: false })).await;
@@ -55,6 +56,7 @@ impl Store {
         all
     }
 
+    #[keelson_process::boxed]
     pub async fn members(&self) -> Result<Vec<MemberStatus>, Error> {
         let members = self.list_members().await?.into_iter().map(|member| self.ask(member));
         let mut members = futures::future::join_all(members).await;

@@ -5,7 +5,7 @@
 //! made once. An entry says in its comment whose it is, which is how it is found again. Of two pods that ask for one port
 //! the later one has it: agents let no two in, so the other one is gone.
 //!
-//! The node agent finds stale entries and rules by these names and comments (nodeagent/src/network/tables.rs).
+//! The node agent finds stale entries and rules by these names and comments (nodeagent/host/src/network/tables.rs).
 
 use std::collections::HashSet;
 use std::net::{IpAddr, Ipv6Addr};

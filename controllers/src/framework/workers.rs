@@ -9,6 +9,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures::future::BoxFuture;
 use keelson_client::informer::OwnWrites;
 use keelson_client::workqueue::{Key, Work, WorkQueue};
 use keelson_process::supervision::{Escalation, Role, Spec, supervise};
@@ -27,6 +28,17 @@ pub trait Reconciler: Send + Sync + 'static {
 
     /// Brings what the key names closer to what it should be. A time asks to be called again then, whatever happens.
     fn reconcile(&self, key: &Self::Key) -> impl Future<Output = Result<Option<Duration>, Error>> + Send;
+}
+
+/// A [`Reconciler`] whose type is erased, so that the workers are compiled for each type of key and not for each controller.
+pub trait AnyReconciler<K>: Send + Sync {
+    fn reconcile_key<'a>(&'a self, key: &'a K) -> BoxFuture<'a, Result<Option<Duration>, Error>>;
+}
+
+impl<R: Reconciler> AnyReconciler<R::Key> for R {
+    fn reconcile_key<'a>(&'a self, key: &'a R::Key) -> BoxFuture<'a, Result<Option<Duration>, Error>> {
+        Box::pin(self.reconcile(key))
+    }
 }
 
 /// Why a key was not reconciled this time.
@@ -67,7 +79,12 @@ pub struct Frame {
 }
 
 /// Starts `count` supervised workers that reconcile what the queue hands out, until the shutdown.
-pub fn start<R: Reconciler>(frame: Frame, count: usize, queue: &WorkQueue<R::Key>, reconciler: Arc<R>) {
+pub fn start<K: Key + Display>(
+    frame: Frame,
+    count: usize,
+    queue: &WorkQueue<K>,
+    reconciler: Arc<dyn AnyReconciler<K>>,
+) {
     let name = frame.name;
     for number in 0..count.max(1) {
         let worker = Worker { reconciler: reconciler.clone(), frame: frame.clone() };
@@ -106,28 +123,23 @@ impl<K: Key> Drop for Task<K> {
     }
 }
 
-struct Worker<R> {
-    reconciler: Arc<R>,
+#[derive(Clone)]
+struct Worker<K> {
+    reconciler: Arc<dyn AnyReconciler<K>>,
     frame: Frame,
 }
 
-impl<R> Clone for Worker<R> {
-    fn clone(&self) -> Self {
-        Self { reconciler: self.reconciler.clone(), frame: self.frame.clone() }
-    }
-}
+impl<K: Key + Display> Role for Worker<K> {
+    type Mail = Task<K>;
 
-impl<R: Reconciler> Role for Worker<R> {
-    type Mail = Task<R::Key>;
-
-    async fn handle(&mut self, mut task: Task<R::Key>) -> Result<(), BoxError> {
+    async fn handle(&mut self, mut task: Task<K>) -> Result<(), BoxError> {
         let Frame { name, shutdown, writes, at_work, metrics, .. } = &self.frame;
         let visible = shutdown.token().run_until_cancelled(tokio::time::timeout(STALE_AFTER, writes.visible())).await;
         let _at_work = at_work.read().await;
         let Some(visible) = visible.filter(|_| !shutdown.has_begun()) else { return Ok(()) };
         let begun = Instant::now();
         let outcome = match visible {
-            Ok(Ok(())) => self.reconciler.reconcile(&task.work).await,
+            Ok(Ok(())) => self.reconciler.reconcile_key(&task.work).await,
             Ok(Err(error)) => Err(error.into()),
             Err(_) => Err(Error::Again("the caches do not show this controller's own writes yet".to_owned())),
         };

@@ -30,7 +30,7 @@ impl Shared for ControllerRevision {
 pub fn template_of(revision: &ControllerRevision) -> Option<PodTemplateSpec> {
     let mut template = revision.data.as_ref()?.0.pointer("/spec/template")?.clone();
     template.as_object_mut()?.remove("$patch");
-    serde_json::from_value(template).ok()
+    keelson_client::codecs::from_value(template).ok()
 }
 
 /// A new revision for a template, in the form in which clients apply it to roll back: a strategic merge patch of the

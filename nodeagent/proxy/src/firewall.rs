@@ -27,12 +27,12 @@ pub async fn keep_open(context: Context) -> Result<(), BoxError> {
         let openings = openings(&context);
         let now = (dump::generation().ok(), openings.clone());
         if now.0.is_none() || seen.as_ref() != Some(&now) {
-            let opened = tokio::task::spawn_blocking(move || barriers::let_through(NAME, &openings));
+            let opened = keelson_process::spawn_blocking(move || barriers::let_through(NAME, &openings));
             if let Err(error) = opened.await? {
                 tracing::warn!(%error, "a firewall of this machine may keep pods from names and the API server");
             }
             let options = context.options.clone();
-            if let Err(error) = tokio::task::spawn_blocking(move || parts::remove_unused_tables(&options)).await? {
+            if let Err(error) = keelson_process::spawn_blocking(move || parts::remove_unused_tables(&options)).await? {
                 tracing::warn!(%error, "cannot remove unused nftables tables");
             }
             seen = Some(now);

@@ -27,7 +27,7 @@ pub async fn serve(options: &Options, failures: &Failures) {
     let respond = async |request: Vec<u8>| {
         let wants_flows = ObserveRequest::decode(&request[..]).unwrap_or_default().flows;
         let ranges = options.cluster_cidr.clone();
-        let reading = tokio::task::spawn_blocking(move || connections(&ranges, wants_flows));
+        let reading = keelson_process::spawn_blocking(move || connections(&ranges, wants_flows));
         let unread = |error: &dyn std::error::Error| Observations {
             unseen: vec![format!("connections ({error})")],
             ..Observations::default()

@@ -5,9 +5,8 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
 use keelson_formats::durations;
+use nodeagent_resources::spec;
 use serde::{Deserialize, Serialize};
-
-use crate::spec;
 
 const PRE: [&str; 3] = ["pre.hook.backup.keelson.dev", "pre.hook.backup.velero.io", "hook.backup.velero.io"];
 const POST: [&str; 2] = ["post.hook.backup.keelson.dev", "post.hook.backup.velero.io"];

@@ -8,6 +8,11 @@ use std::time::Duration;
 
 use keelson_files::Volatile;
 use keelson_objects::storage::sized;
+use nodeagent_pods::context::Context;
+use nodeagent_pods::dispatcher::Directory;
+use nodeagent_resources::spec;
+use nodeagent_resources::volumes::directories::links_of;
+use nodeagent_runtime::{ContainerFilter, Runtime, Sandbox};
 use nodeagent_volumes::freezer::Freezer;
 use serde::{Deserialize, Serialize};
 use tokio::sync::OwnedSemaphorePermit;
@@ -15,11 +20,6 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::hooks::{self, Hook};
-use crate::context::Context;
-use crate::pods::dispatcher::Directory;
-use crate::runtime::{ContainerFilter, Runtime, Sandbox};
-use crate::spec;
-use crate::volumes::directories::links_of;
 
 /// In the runtime directory, which a reboot empties together with the cgroups.
 const RECORDS: &str = "backups";
@@ -172,7 +172,7 @@ impl Interruption {
         self.save()?;
         self.excuse_from_probes(longest);
         let freezers = self.undo.freezers.clone();
-        self.timer = Some(AbortOnDropHandle::new(tokio::spawn(async move {
+        self.timer = Some(AbortOnDropHandle::new(keelson_process::spawn(async move {
             tokio::time::sleep(longest).await;
             thaw(&freezers);
         })));

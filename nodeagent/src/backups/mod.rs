@@ -5,17 +5,16 @@ mod interruption;
 
 use std::io;
 
+pub use interruption::{Abandoned, Interruption};
 use keelson_copier::frame;
+use nodeagent_pods::context::Context;
+use nodeagent_pods::dispatcher::Directory;
 use nodeagent_volumes::agent::Request;
 use serde_json::json;
 use tokio::net::UnixStream;
 use tokio_util::sync::CancellationToken;
 
-use crate::context::Context;
 use crate::copiers::{Copier, retry_mounts};
-use crate::pods::dispatcher::Directory;
-
-pub use interruption::{Abandoned, Interruption};
 
 /// Starts a copier with this first argument, which lives until `over` is cancelled. Returns the socket on which it expects its job.
 pub fn start_copier(
@@ -27,7 +26,7 @@ pub fn start_copier(
     let folder = context.directories().folder();
     let Copier { process: mut copier, peer: keelson, control: mut requests } = Copier::start(argument, &context)?;
     let mut interruption = Interruption::new(context.clone(), pods.clone(), folder);
-    tokio::spawn(async move {
+    keelson_process::spawn(async move {
         // A hook that has begun is waited for, since its post hook must come after it.
         while let Some(Ok((request, _))) = over.run_until_cancelled(frame::receive(&mut requests)).await {
             let reply = match request {

@@ -4,13 +4,13 @@
 use std::time::{Duration, SystemTime};
 
 use futures::Stream;
+use nodeagent_runtime::Container;
 use prost::Message as _;
 use serde_json::Value;
 
 use super::messages::{self as cri, nanoseconds};
 use super::service::Service;
 use super::view::{self, View};
-use crate::runtime::Container;
 
 /// The runtime announces starts and exits, and nothing else.
 const POLL: Duration = Duration::from_secs(2);

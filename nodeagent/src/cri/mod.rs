@@ -17,10 +17,9 @@ use std::sync::Arc;
 
 use futures::FutureExt as _;
 use keelson_process::{SocketStore, supervised};
-
-use crate::context::Context;
-use crate::plugins::server::{self, Handler, Responder};
-use crate::pods::dispatcher::Directory;
+use nodeagent_pods::context::Context;
+use nodeagent_pods::dispatcher::Directory;
+use nodeagent_resources::plugins::server::{self, Handler, Responder};
 use service::Service;
 
 /// Serves at `cri.sock` in `runtime_dir`, and at those of `names` that are free, until the process stops.

@@ -20,7 +20,7 @@ pub async fn to_containerd(socket: PathBuf, request: Request<Incoming>) -> Respo
 async fn send(socket: &Path, mut request: Request<Incoming>) -> Result<Response<Body>, BoxError> {
     let stream = TokioIo::new(UnixStream::connect(socket).await?);
     let (mut sender, connection) = http2::handshake(TokioExecutor::new(), stream).await?;
-    tokio::spawn(connection);
+    keelson_process::spawn(connection);
     *request.uri_mut() = format!("http://localhost{}", request.uri().path()).parse()?;
     Ok(sender.send_request(request).await?.map(Body::new))
 }

@@ -3,6 +3,11 @@
 use std::time::SystemTime;
 
 use bytes::Bytes;
+use nodeagent_pods::context::Context;
+use nodeagent_pods::dispatcher::Directory;
+use nodeagent_resources::plugins::server::decode;
+use nodeagent_resources::spec;
+use nodeagent_runtime::{self as runtime, ContainerFilter};
 use prost::Message;
 use serde_json::{Value, json};
 use tonic::Status;
@@ -10,11 +15,6 @@ use tonic::Status;
 use super::messages::{self as cri, Texts, enclosing, nanoseconds};
 use super::stats;
 use super::view::{self, View};
-use crate::context::Context;
-use crate::plugins::server::decode;
-use crate::pods::dispatcher::Directory;
-use crate::runtime::{self, ContainerFilter};
-use crate::spec;
 
 #[derive(Clone)]
 pub struct Service {

@@ -11,10 +11,9 @@ use std::path::{Path, PathBuf};
 
 use keelson_files::{PARENTS, Volatile};
 use keelson_process::SocketStore;
+use nodeagent_host::machine::kubelet_directory::is_same;
+use nodeagent_resources::plugins::server;
 use tokio::net::UnixListener;
-
-use crate::machine::kubelet_directory::is_same;
-use crate::plugins::server;
 
 const NAME: &str = "cri.sock";
 

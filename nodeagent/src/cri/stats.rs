@@ -2,10 +2,11 @@
 
 use std::time::SystemTime;
 
+use nodeagent_pods::context::Context;
+use nodeagent_runtime::{Container, Count, Counts, Runtime, Sandbox};
+
 use super::messages::{self as cri, nanoseconds};
 use super::view::View;
-use crate::context::Context;
-use crate::runtime::{Container, Count, Counts, Runtime, Sandbox};
 
 pub async fn of_containers(context: &Context, view: &View, containers: Vec<&Container>) -> Vec<cri::ContainerStats> {
     let mut all = Vec::new();
@@ -60,5 +61,5 @@ async fn usage(
         };
         Some((cri::CpuUsage { timestamp, core_nanoseconds: Some(usage.cpu_nanoseconds) }, memory))
     };
-    tokio::task::spawn_blocking(read).await.ok()?
+    keelson_process::spawn_blocking(read).await.ok()?
 }

@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
+use nodeagent_images::full_image_name;
+use nodeagent_resources::spec;
+use nodeagent_runtime::{Container, ContainerState, Image, PodIdentity, Sandbox};
 use serde_json::Value;
 use tonic::Status;
 
 use super::messages::{self as cri, Texts, nanoseconds};
-use crate::runtime::{Container, ContainerState, Image, PodIdentity, Sandbox, full_image_name};
-use crate::spec;
 
 /// One moment of the node.
 #[derive(Default)]

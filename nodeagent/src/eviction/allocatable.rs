@@ -4,14 +4,15 @@
 //! it, and the kernel kills one if they are faster than that. A limit is never lowered onto pods that use as much already: they
 //! started under an earlier release or other flags, and would be killed for nothing that they did.
 
-use crate::context::Context;
-use crate::events;
-use crate::machine::pressure::Level;
-use crate::machine::thresholds::Thresholds;
+use nodeagent_host::machine::pressure::Level;
+use nodeagent_host::machine::thresholds::Thresholds;
+use nodeagent_host::resources::{quantity_milli, quantity_value};
+use nodeagent_pods::cgroups;
+use nodeagent_pods::context::Context;
+use nodeagent_resources::events;
+use nodeagent_runtime::Resources;
+
 use crate::node::capacity;
-use crate::pods::cgroups;
-use crate::resources::{quantity_milli, quantity_value};
-use crate::runtime::Resources;
 
 pub struct Enforcer {
     /// `None`: no limit.

@@ -8,19 +8,19 @@ use k8s_openapi::api::core::v1::{Container, Pod};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use keelson_objects::quantity::{self, Format};
 use keelson_process::BoxError;
+use nodeagent_host::fairness::throttled;
+use nodeagent_host::machine::pressure::Resource;
+use nodeagent_host::resources::quantity_value;
+use nodeagent_pods::state_file;
+use nodeagent_resources::spec::{self, Role};
+use nodeagent_resources::volumes;
+use nodeagent_runtime::Space;
 use tokio::sync::Semaphore;
 use tokio::time::MissedTickBehavior;
 
 use super::pods::Pods;
 use super::survey::Files;
 use super::{GRACE, PERIOD};
-use crate::fairness::throttled;
-use crate::machine::pressure::Resource;
-use crate::pods::state_file;
-use crate::resources::quantity_value;
-use crate::runtime::Space;
-use crate::spec::{self, Role};
-use crate::volumes;
 
 /// The signal, in metrics, of a pod that has written more than it may.
 const OVER_LIMIT: &str = "ephemeralpodfs.limit";
@@ -49,7 +49,7 @@ impl Pods {
         match self.broken_limit(&pod).await {
             Ok(Some(message)) => self.evict(&pod, OVER_LIMIT, message, GRACE).await,
             Ok(None) => {}
-            Err(error) if error.downcast_ref().is_some_and(crate::untrusted::is_too_deep) => {
+            Err(error) if error.downcast_ref().is_some_and(nodeagent_host::untrusted::is_too_deep) => {
                 let message = format!("Usage of local ephemeral storage cannot be measured: {error}. ");
                 self.evict(&pod, OVER_LIMIT, message, GRACE).await;
             }

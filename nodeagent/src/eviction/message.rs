@@ -1,11 +1,11 @@
 //! What an evicted pod's status says: upstream's words, with the space at their end.
 
 use keelson_objects::quantity::{Format, Quantity};
+use nodeagent_host::machine::pressure::{Resource, Shortage};
+use nodeagent_host::resources::quantity_value;
+use nodeagent_resources::spec;
 
 use super::ranking::Candidate;
-use crate::machine::pressure::{Resource, Shortage};
-use crate::resources::quantity_value;
-use crate::spec;
 
 pub fn of_eviction(candidate: &Candidate, shortage: &Shortage) -> String {
     let resource = shortage.resource;
@@ -40,8 +40,9 @@ pub fn of_eviction(candidate: &Candidate, shortage: &Shortage) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::json;
+
+    use super::*;
 
     #[test]
     fn it_names_who_used_more_than_was_asked_for() {

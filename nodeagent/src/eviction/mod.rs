@@ -14,23 +14,21 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+pub(crate) use allocatable::Enforcer;
 use keelson_process::BoxError;
-use tokio::sync::{Notify, watch};
-
-use crate::context::Context;
-use crate::events;
-use crate::images::collector::Collector;
-use crate::machine::pressure::{Lasting, Level, Pressure, Resource};
-use crate::machine::thresholds::Thresholds;
-use crate::pods::dispatcher::Directory;
-use crate::pods::state_file;
-use crate::{spec, volumes};
+use nodeagent_host::machine::pressure::{Lasting, Level, Pressure, Resource};
+use nodeagent_host::machine::thresholds::Thresholds;
+use nodeagent_pods::context::Context;
+use nodeagent_pods::dispatcher::Directory;
+use nodeagent_pods::state_file;
+use nodeagent_resources::{events, spec, volumes};
 use pods::Pods;
 use ranking::Candidate;
-use survey::{Files, Finding, Source, Survey};
-
-pub(crate) use allocatable::Enforcer;
 pub use soft::Soft;
+use survey::{Files, Finding, Source, Survey};
+use tokio::sync::{Notify, watch};
+
+use crate::images::collector::Collector;
 
 const PERIOD: Duration = Duration::from_secs(10);
 /// For this long nobody else has to go while one is on its way out. It also bounds the measuring of a pod.

@@ -5,18 +5,18 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
 use keelson_process::BoxError;
+use nodeagent_host::machine::pressure::Resource;
+use nodeagent_pods::context::Context;
+use nodeagent_pods::dispatcher::Directory;
+use nodeagent_pods::memory::{EVICTED, PodVerdict};
+use nodeagent_pods::message::Message;
+use nodeagent_pods::state_file;
+use nodeagent_resources::events::PodEvents;
+use nodeagent_resources::{spec, volumes};
+use nodeagent_runtime::{Container, ContainerFilter, Space};
 
 use super::ranking::Candidate;
 use super::survey::Files;
-use crate::context::Context;
-use crate::events::PodEvents;
-use crate::machine::pressure::Resource;
-use crate::pods::dispatcher::Directory;
-use crate::pods::memory::{EVICTED, PodVerdict};
-use crate::pods::message::Message;
-use crate::pods::state_file;
-use crate::runtime::{Container, ContainerFilter, Space};
-use crate::{spec, volumes};
 
 pub struct Pods {
     pub context: Context,
@@ -36,7 +36,7 @@ impl Pods {
     }
 
     pub async fn evict(&self, pod: &Pod, signal: &str, message: String, grace: i64) {
-        crate::metrics::EVICTIONS.inc(&[signal]);
+        nodeagent_host::metrics::EVICTIONS.inc(&[signal]);
         tracing::warn!(pod = spec::long_name(pod), message, "evicted");
         PodEvents::new(&self.context.recorder, pod).pod_warning(EVICTED, &message);
         let verdict = PodVerdict { reason: EVICTED.to_owned(), message, grace: Some(grace), refused: false };

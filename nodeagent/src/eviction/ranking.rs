@@ -4,10 +4,9 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
-
-use crate::machine::pressure::Resource;
-use crate::pods::admission;
-use crate::spec;
+use nodeagent_host::machine::pressure::Resource;
+use nodeagent_pods::admission;
+use nodeagent_resources::spec;
 
 /// A pod and what it uses of the resource that is short.
 #[derive(Clone, Debug)]
@@ -34,8 +33,9 @@ pub fn rank(resource: Resource, candidates: &mut [Candidate]) {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::json;
+
+    use super::*;
 
     #[test]
     fn the_order_is_upstreams() {

@@ -4,11 +4,11 @@ use std::collections::HashSet;
 
 use futures::stream::{self, StreamExt as _};
 use keelson_process::BoxError;
+use nodeagent_pods::message::Message;
+use nodeagent_runtime::{Container, ContainerFilter};
 
 use super::survey::Files;
 use super::{Evictor, TIMEOUT};
-use crate::pods::message::Message;
-use crate::runtime::{Container, ContainerFilter};
 
 /// Containers that are cleaned up at once, so that one whose shim hangs does not hold up the others.
 const PARALLEL: usize = 8;

@@ -3,10 +3,10 @@
 use std::time::{Duration, Instant};
 
 use keelson_objects::durations;
+use nodeagent_host::machine::pressure::{Readings, Shortage};
+use nodeagent_host::machine::thresholds::Thresholds;
 
 use super::survey::{Finding, Source, Survey};
-use crate::machine::pressure::{Readings, Shortage};
-use crate::machine::thresholds::Thresholds;
 
 pub struct Soft {
     threshold: Thresholds,
@@ -50,8 +50,9 @@ impl Soft {
 
 #[cfg(test)]
 mod tests {
+    use nodeagent_host::machine::pressure::Level;
+
     use super::*;
-    use crate::machine::pressure::Level;
 
     #[test]
     fn the_time_begins_anew_after_a_relief() {

@@ -6,11 +6,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use keelson_process::BoxError;
-
-use crate::context::Context;
-use crate::machine::pressure::{Level, Readings, Resource, Shortage};
-use crate::machine::thresholds::Thresholds;
-use crate::untrusted::blocking_within;
+use nodeagent_host::machine::pressure::{Level, Readings, Resource, Shortage};
+use nodeagent_host::machine::thresholds::Thresholds;
+use nodeagent_host::untrusted::blocking_within;
+use nodeagent_pods::context::Context;
 
 /// A disk that hangs delays the reading of memory by no more.
 const TIMEOUT: Duration = Duration::from_secs(2);

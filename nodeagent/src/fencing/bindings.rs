@@ -11,16 +11,16 @@ use keelson_fencing::binding::{self, Inputs, Step, fence_key};
 use keelson_fencing::holder::Watchdog;
 use keelson_fencing::membership::Voters;
 use keelson_objects::fencing::{FENCE, Fence, REQUEST};
+use nodeagent_pods::cgroups;
+use nodeagent_pods::context::Context;
+use nodeagent_pods::lease_gate::{self, Admissions, is_of_concern};
+use nodeagent_resources::spec;
 use nodeagent_volumes::kernel::boot_time;
 use serde_json::json;
 
 use super::conditions;
 use super::supervision::{Supervisor, why_no_lease};
-use crate::context::Context;
 use crate::guard::exchange::{GuardedPod, Orders};
-use crate::lease_gate::{self, Admissions, is_of_concern};
-use crate::pods::cgroups;
-use crate::spec;
 
 /// A write that hangs or fails is tried again after this.
 const RETRY: Duration = Duration::from_secs(3);

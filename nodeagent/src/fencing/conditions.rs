@@ -7,11 +7,10 @@ use keelson_client::{Error, Patch};
 use keelson_fencing::LeaseId;
 use keelson_fencing::binding::Binding;
 use keelson_objects::fencing::{CONDITION, REQUEST};
+use nodeagent_pods::context::Context;
+use nodeagent_resources::events::PodEvents;
+use nodeagent_resources::spec;
 use serde_json::json;
-
-use crate::context::Context;
-use crate::events::PodEvents;
-use crate::spec;
 
 pub async fn bind(context: &Context, pod: &Pod, id: LeaseId) -> Result<(), Error> {
     let message = "The pod runs only while its node reaches a majority of the store's voters";

@@ -5,14 +5,14 @@ mod conditions;
 mod supervision;
 mod traffic;
 
+use bindings::Binder;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use keelson_client::informer::Informer;
 use keelson_process::{BoxError, supervised};
-
-use crate::context::Context;
-use crate::options::Options;
-use bindings::Binder;
+use nodeagent_pods::context::Context;
 use supervision::Supervisor;
+
+use crate::options::Options;
 
 pub async fn run(
     context: &Context,

@@ -7,15 +7,16 @@ use std::time::Duration;
 use keelson_fencing::holder::Watchdog;
 use keelson_files::{PARENTS, Volatile};
 use keelson_process::BoxError;
+use nodeagent_pods::context::Context;
+use nodeagent_resources::events;
 use nodeagent_volumes::kernel::boot_time;
 use tokio::process::Command;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::context::Context;
+use crate::guard;
 use crate::guard::exchange::{Exchange, Orders, Report, Settings};
 use crate::options::Options;
-use crate::{events, guard};
 
 const PERIOD: Duration = Duration::from_millis(250);
 /// A guard whose report is older is replaced, in time for the watchdog and the lease.
@@ -115,7 +116,7 @@ impl Supervisor {
 
     fn is_outdated(&self) -> bool {
         let binary = |process: &str| std::fs::read_link(PathBuf::from_iter(["/proc", process, "exe"])).ok();
-        let pids = crate::runtime::pids_below(&self.settings.cgroup).unwrap_or_default();
+        let pids = nodeagent_runtime::pids_below(&self.settings.cgroup).unwrap_or_default();
         !pids.iter().any(|pid| binary(&pid.to_string()) == binary("self"))
     }
 

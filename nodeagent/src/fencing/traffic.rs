@@ -11,9 +11,9 @@ use keelson_nftables::{
     Batch, Chain, Element, Error, Hook, IpVersion, Reject, Rule, Set, Table, Verdict, dump, priority,
 };
 use keelson_objects::fencing::Fence;
+use nodeagent_host::untrusted::blocking;
 
 use crate::node::routes::subnets;
-use crate::untrusted::blocking;
 
 const TABLE: &str = "keelson-fenced";
 /// While there are fenced pods, a table that a firewall's reload has removed is back after this.

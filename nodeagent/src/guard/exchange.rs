@@ -9,10 +9,9 @@ use keelson_fencing::LeaseId;
 use keelson_fencing::holder::{Lease, Watchdog};
 use keelson_fencing::membership::Voters;
 use keelson_files::Volatile;
+use nodeagent_runtime::{pids_below, signal_process};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-
-use crate::runtime::{pids_below, signal_process};
 
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Orders {

@@ -13,12 +13,11 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
+use exchange::{Exchange, Orders, Report};
 use keelson_fencing::holder::{Holder, Watchdog};
 use keelson_process::BoxError;
 use nodeagent_volumes::kernel::boot_time;
 use parking_lot::Mutex;
-
-use exchange::{Exchange, Orders, Report};
 use renewal::State;
 use watchdog::Device;
 

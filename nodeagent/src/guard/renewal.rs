@@ -61,7 +61,7 @@ pub fn run(state: &Mutex<State>) -> Result<(), BoxError> {
 /// Keeps the last identity if the files cannot be read.
 async fn read_identity(state: &Mutex<State>) {
     let path = state.lock().orders.settings.kubeconfig.clone();
-    let Ok(read) = tokio::task::spawn_blocking(|| Kubeconfig::read(path)).await else { return };
+    let Ok(read) = keelson_process::spawn_blocking(|| Kubeconfig::read(path)).await else { return };
     let identity = &mut state.lock().identity;
     if read.is_ok() || identity.is_err() {
         *identity = read.map(|kubeconfig| kubeconfig.into_options("nodeagent")).map_err(|error| error.to_string());

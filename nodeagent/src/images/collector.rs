@@ -7,13 +7,12 @@ use std::time::Duration;
 use jiff::{SignedDuration, Timestamp};
 use keelson_client::events::EventType;
 use keelson_process::BoxError;
+use nodeagent_host::machine::readings::Disk;
+use nodeagent_host::untrusted::{FILE_SYSTEM_TIMEOUT, blocking_within};
+use nodeagent_pods::context::Context;
+use nodeagent_resources::events;
+use nodeagent_runtime::{Container, ContainerFilter, Error, Image};
 use tokio::sync::{mpsc, oneshot};
-
-use crate::context::Context;
-use crate::events;
-use crate::machine::readings::Disk;
-use crate::runtime::{Container, ContainerFilter, Error, Image};
-use crate::untrusted::{FILE_SYSTEM_TIMEOUT, blocking_within};
 
 #[doc(hidden)]
 pub use crate::released::run_collector as run;

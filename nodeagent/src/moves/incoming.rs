@@ -6,16 +6,16 @@ use k8s_openapi::api::core::v1::PersistentVolume;
 use keelson_client::local_volumes::{image_mode, node_of};
 use keelson_copier::frame;
 use keelson_objects::storage::moves::State;
+use nodeagent_host::machine::pressure::Readings;
+use nodeagent_host::untrusted::{FILE_SYSTEM_TIMEOUT, blocking, blocking_within, remove_tree};
+use nodeagent_pods::context::Context;
 use nodeagent_volumes::moves::{ARGUMENT, Role, Transit};
 use tokio::net::UnixStream;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
-use crate::context::Context;
 use crate::copiers::Copier;
-use crate::machine::pressure::Readings;
-use crate::untrusted::{FILE_SYSTEM_TIMEOUT, blocking, blocking_within, remove_tree};
 
 /// Bounds the receiver processes. Most are idle while a drain waits for their pods.
 static RECEIVERS: Semaphore = Semaphore::const_new(128);
@@ -49,7 +49,7 @@ pub async fn start_receiver(
     let (name, is_image) = (volume.metadata.name.clone().unwrap_or_default(), image_mode(volume).is_some());
     let pool = context.images().pool;
     let prepare = move || {
-        crate::private_directory::ensure(&pool.folder)?;
+        nodeagent_host::private_directory::ensure(&pool.folder)?;
         let size = Readings::of_disk(&pool.folder)?.disk.whole;
         io::Result::Ok((if is_image { pool.create()? } else { pool.folder }, size))
     };
@@ -58,7 +58,7 @@ pub async fn start_receiver(
     let workspace = Transit::new(&folder).workspace();
     let Copier { mut process, peer, control } = Copier::start(ARGUMENT, context)?;
     frame::send(control, &Role::Receive { name, workspace: workspace.clone(), reserve, is_image }, &[]).await?;
-    tokio::spawn(async move {
+    keelson_process::spawn(async move {
         over.run_until_cancelled(process.wait()).await;
         let _ = process.kill().await;
         if let Err(error) = blocking(move || remove_tree(&workspace)).await.flatten() {

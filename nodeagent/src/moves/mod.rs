@@ -9,19 +9,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
+pub use incoming::{authorize, start_receiver};
 use k8s_openapi::api::core::v1::PersistentVolume;
 use keelson_client::local_volumes::annotate;
 use keelson_objects::storage::moves::{REPORT, Report, State};
 use keelson_process::{BoxError, supervised};
+pub use link::{METADATA, Uplink};
+use nodeagent_host::untrusted::{FILE_SYSTEM_TIMEOUT, blocking, blocking_within};
 use nodeagent_volumes::moves::{Departure, Transit};
+pub use outgoing::Mover;
 use serde_json::json;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::copiers::retry_mounts;
-use crate::untrusted::{FILE_SYSTEM_TIMEOUT, blocking, blocking_within};
-pub use incoming::{authorize, start_receiver};
-pub use link::{METADATA, Uplink};
-pub use outgoing::Mover;
 
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 
@@ -50,7 +50,9 @@ async fn follow(mover: &Arc<Mover>) {
             }
             if let Some(current) = state.current {
                 let start = || {
-                    AbortOnDropHandle::new(tokio::spawn(mover.clone().send(volume.clone(), current.clone()).boxed()))
+                    AbortOnDropHandle::new(keelson_process::spawn(
+                        mover.clone().send(volume.clone(), current.clone()).boxed(),
+                    ))
                 };
                 senders.insert(current.id.clone(), ended.remove(&current.id).unwrap_or_else(start));
             }

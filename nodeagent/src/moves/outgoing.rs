@@ -11,6 +11,12 @@ use keelson_objects::storage::moves::{Move, REPORT, Report, Stage, State};
 use keelson_process::supervision::caught;
 use keelson_process::{Backoff, BoxError};
 use keelson_standby::primary::{Duty, duty};
+use nodeagent_host::untrusted::blocking;
+use nodeagent_pods::context::Context;
+use nodeagent_pods::dispatcher::Directory;
+use nodeagent_resources::volumes::directories::Directories;
+use nodeagent_resources::volumes::provision::Fence;
+use nodeagent_resources::volumes::standbys::group_of;
 use nodeagent_volumes::moves::{ARGUMENT, Command, Departure, Role};
 use serde_json::json;
 use tokio::net::UnixStream;
@@ -18,14 +24,8 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::link::Uplink;
-use crate::context::Context;
 use crate::copiers::{Copier, await_done};
-use crate::pods::dispatcher::Directory;
-use crate::untrusted::blocking;
 use crate::volume_users::fence_if_unused;
-use crate::volumes::directories::Directories;
-use crate::volumes::provision::Fence;
-use crate::volumes::standbys::group_of;
 
 const MAX_ATTEMPTS: u32 = 4;
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(10));

@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
-
-pub use crate::machine::readings::{Machine, meminfo};
-use crate::machine::thresholds::{Amount, Thresholds};
-use crate::resources::{quantity_milli, quantity_value};
+pub use nodeagent_host::machine::readings::{Machine, meminfo};
+use nodeagent_host::machine::thresholds::{Amount, Thresholds};
+use nodeagent_host::resources::{quantity_milli, quantity_value};
 
 pub type Resources = BTreeMap<String, Quantity>;
 

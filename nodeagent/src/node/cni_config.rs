@@ -6,9 +6,8 @@ use std::path::{Path, PathBuf};
 use ipnet::IpNet;
 use keelson_files::Durable;
 use keelson_files::damage::{Failure, examine};
+use nodeagent_host::network::{self, OWN_CONFIGURATION};
 use serde_json::{Value, json};
-
-use crate::network::{self, OWN_CONFIGURATION};
 
 #[doc(hidden)]
 pub use crate::released::{ensure, keep};

@@ -3,8 +3,7 @@
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::NodeCondition;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-
-use crate::machine::pressure::Pressure;
+use nodeagent_host::machine::pressure::Pressure;
 
 /// What was found out about the node.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -7,9 +7,8 @@ use ipnet::IpNet;
 use keelson_nftables::barriers::{self, Passage};
 use keelson_nftables::dump;
 use keelson_process::BoxError;
-
-use crate::context::Context;
-use crate::network::tables;
+use nodeagent_host::network::tables;
+use nodeagent_pods::context::Context;
 
 #[doc(hidden)]
 pub use crate::released::run_forwarding as run;
@@ -27,7 +26,7 @@ pub(crate) async fn run_for(context: Context, pods: &[IpNet]) -> Result<(), BoxE
         let now = dump::generation().ok();
         if now.is_none() || now != seen {
             let passages: Vec<Passage> = pods.iter().copied().map(Passage::Network).collect();
-            let opened = tokio::task::spawn_blocking(move || barriers::let_through(NAME, &passages));
+            let opened = keelson_process::spawn_blocking(move || barriers::let_through(NAME, &passages));
             if let Err(error) = opened.await? {
                 tracing::warn!(%error, "a firewall of this machine may keep pods from each other and the world");
             }
@@ -42,7 +41,7 @@ pub(crate) async fn run_for(context: Context, pods: &[IpNet]) -> Result<(), BoxE
         let subnets = context.runtime.pod_cidrs();
         if pruned_for.as_ref() != Some(&subnets) {
             let (runtime, own) = (context.runtime.clone(), subnets.clone());
-            match tokio::task::spawn_blocking(move || runtime.prune_network_tables(&own)).await? {
+            match keelson_process::spawn_blocking(move || runtime.prune_network_tables(&own)).await? {
                 Ok(()) => pruned_for = Some(subnets),
                 Err(error) => tracing::warn!(%error, "cannot remove the rules of pods that are gone, trying again"),
             }

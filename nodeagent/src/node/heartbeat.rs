@@ -9,13 +9,13 @@ use keelson_client::informer::Informer;
 use keelson_objects::storage::damage;
 use keelson_process::health::HealthCheck;
 use keelson_process::{Backoff, BoxError};
+use nodeagent_pods::context::Context;
+use nodeagent_resources::events;
 use tokio::sync::Notify;
 
 use super::conditions::{self, Findings};
 use super::lease;
 use super::object::{Description, keep_others_resources, status_patch};
-use crate::context::Context;
-use crate::events;
 
 /// An unchanged status is reported again after this long.
 const REPORT_EVERY: Duration = Duration::from_secs(300);
@@ -207,7 +207,7 @@ fn owned(all: &[NodeCondition]) -> Vec<NodeCondition> {
 }
 
 /// The largest images first, as upstream lists them.
-fn list_images(mut images: Vec<crate::runtime::Image>) -> Vec<ContainerImage> {
+fn list_images(mut images: Vec<nodeagent_runtime::Image>) -> Vec<ContainerImage> {
     images.sort_by(|a, b| b.size.cmp(&a.size).then_with(|| a.names.cmp(&b.names)));
     images.dedup_by(|a, b| a.names == b.names);
     let listed = images

@@ -26,7 +26,7 @@ pub fn read(container_runtime: String) -> NodeSystemInfo {
 
 /// Returns the machine's swap in bytes, if it has any.
 pub(crate) fn swap_capacity() -> Option<i64> {
-    i64::try_from(crate::machine::readings::meminfo("SwapTotal").ok()?).ok().filter(|bytes| *bytes > 0)
+    i64::try_from(nodeagent_host::machine::readings::meminfo("SwapTotal").ok()?).ok().filter(|bytes| *bytes > 0)
 }
 
 /// In Go's words.

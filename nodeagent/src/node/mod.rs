@@ -13,4 +13,4 @@ pub mod routes;
 mod wanted_routes;
 pub mod watch;
 
-pub use crate::machine::{pressure, readings as machine, thresholds};
+pub use nodeagent_host::machine::{pressure, readings as machine, thresholds};

@@ -10,12 +10,12 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use keelson_client::{Client, Error, Patch};
 use keelson_objects::cloud::PROVIDED_IPS;
+use nodeagent_pods::cloud::Cloud;
+use nodeagent_resources::volumes::kernel;
 use serde_json::{Value, json};
 
 use super::capacity::Resources;
 use super::info;
-use crate::cloud::Cloud;
-use crate::volumes::kernel;
 
 /// Schedulers and autoscalers that are built on upstream's framework keep a pod that needs one of these from a node that lacks it.
 const DECLARED_FEATURES: [&str; 3] = [

@@ -10,15 +10,14 @@ use keelson_client::Cached as _;
 use keelson_client::informer::{Event, Informer};
 use keelson_mesh::MIN_IPV6_MTU;
 use keelson_process::BoxError;
+use nodeagent_pods::context::Context;
+use nodeagent_pods::wireguard;
 use tokio::sync::Notify;
 
 pub use super::cni_config::Network;
 use super::cni_config::{self, Outcome};
 use super::routes::{self, Kernel, Notices, Origin, Uplink, Ways};
 use super::wanted_routes::WantedRoutes;
-use crate::context::Context;
-use crate::wireguard;
-
 #[doc(hidden)]
 pub use crate::released::run_network as run;
 

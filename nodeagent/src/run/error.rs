@@ -1,8 +1,9 @@
 //! Why the agent cannot start, or cannot go on.
 
 use keelson_process::BoxError;
+use nodeagent_runtime as runtime;
 
-use crate::{runtime, server};
+use crate::server;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {

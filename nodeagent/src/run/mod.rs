@@ -8,28 +8,28 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use error::Error;
 use keelson_client::Client;
 use keelson_client::events::EventRecorder;
 use keelson_client::informer::{Informer, InformerOptions};
 use keelson_process::{Process, version};
+use loops::Loops;
+use nodeagent_host::machine::pressure::Pressure;
+use nodeagent_host::machine::standard_paths::{StandardPaths, show_kubelet_process};
+use nodeagent_host::private_directory;
+use nodeagent_pods::context::{Context, NodeFacts, Parts};
+use nodeagent_pods::policy_gate::PolicyGate;
+use nodeagent_pods::probes::tally::Tally;
+use nodeagent_pods::references::References;
+use nodeagent_pods::wireguard::WireGuard;
+use nodeagent_resources::csi::Csi;
+use nodeagent_resources::volumes::tokens::Tokens;
+use nodeagent_runtime::Runtime;
+use settings::{Budget, runtime_options};
 use tokio::sync::{Semaphore, watch};
 
-use crate::context::{Context, NodeFacts, Parts};
-use crate::csi::Csi;
-use crate::machine::pressure::Pressure;
-use crate::machine::standard_paths::{StandardPaths, show_kubelet_process};
 use crate::node::cni_config;
-use crate::object_watches::References;
 use crate::options::Options;
-use crate::policy_gate::PolicyGate;
-use crate::private_directory;
-use crate::probes::tally::Tally;
-use crate::runtime::{self, Runtime};
-use crate::volumes::tokens::Tokens;
-use crate::wireguard::WireGuard;
-pub use error::Error;
-use loops::Loops;
-use settings::{Budget, runtime_options};
 
 /// This many sandboxes and containers are created at once, which keeps containerd busy without overloading it.
 const PARALLEL_STARTS: usize = 10;
@@ -46,7 +46,7 @@ pub(crate) async fn run(mut options: Options, process: Process) -> Result<(), Er
         let address = SocketAddr::new(options.healthz_bind_address, options.healthz_port);
         process.health.serve(address, None, process.shutdown.clone()).await?;
     }
-    crate::metrics::watch_certificates(&process.metrics, &options.kubeconfig, &options.tls_cert_file);
+    nodeagent_host::metrics::watch_certificates(&process.metrics, &options.kubeconfig, &options.tls_cert_file);
     private_directory::ensure(&options.root_dir)?;
     let reserved_cpus = settings::reserve_cpus(&mut options).map_err(Error::Options)?;
     let budget = Budget::read(&mut options)?;
@@ -55,7 +55,7 @@ pub(crate) async fn run(mut options: Options, process: Process) -> Result<(), Er
     let client = Client::from_kubeconfig(&options.kubeconfig, concat!("nodeagent/", version::number!()))?;
     if let Some(at_most) = options.end_pods {
         let runtime = Runtime::connect_on(runtime_options(&options)?, facts.ips[0]).await?;
-        let ended = crate::pods::farewell::end_all(&runtime, &client, &facts.root_dir, at_most).await;
+        let ended = nodeagent_pods::farewell::end_all(&runtime, &client, &facts.root_dir, at_most).await;
         return ended.map_err(|source| Error::Part { part: "the end of the pods", source });
     }
     settings::check_autonomy(&options)?;
@@ -63,7 +63,7 @@ pub(crate) async fn run(mut options: Options, process: Process) -> Result<(), Er
     share_resolv_conf(&options)?;
     let Some(runtime) = connect(&options, facts.ips[0], &process).await? else { return Ok(()) };
     let runtime_version = runtime.version().await?;
-    tokio::spawn(abandoned.run_post_hooks(runtime.clone()));
+    keelson_process::spawn(abandoned.run_post_hooks(runtime.clone()));
     clean_up_after_earlier_agent(&options, &facts, &runtime).await?;
     let standard_paths = (!options.standard_paths_root.is_empty()).then(|| StandardPaths {
         root: options.standard_paths_root.clone().into(),
@@ -74,7 +74,8 @@ pub(crate) async fn run(mut options: Options, process: Process) -> Result<(), Er
 
     let description = settings::describe_node(&options, &budget, &facts, &runtime_version)?;
     let pressure = watch::Sender::default();
-    let cpus = crate::cpus::Manager::start(&options.runtime_dir, reserved_cpus, &runtime).map_err(Error::Options)?;
+    let cpus = nodeagent_resources::cpus::Manager::start(&options.runtime_dir, reserved_cpus, &runtime)
+        .map_err(Error::Options)?;
     let mut context = create_context(&options, facts, &process, client, runtime, pressure.subscribe())?;
     context.cpus = Arc::new(cpus);
     Box::pin(Loops::new(options, budget, context).run(description, registered, pressure, cri_sockets)).await
@@ -85,7 +86,7 @@ async fn clean_up_after_earlier_agent(options: &Options, facts: &NodeFacts, runt
     runtime.damage().take_runtime_reset(&facts.root_dir);
     cni_config::discard_if_damaged(&options.cni_conf_dir)?;
     // Nothing is being made yet: what no sandbox claims was left by an agent that died.
-    if let Err(error) = runtime.collect_garbage(&crate::pods::cgroups::of_all(&facts.cgroup_root)).await {
+    if let Err(error) = runtime.collect_garbage(&nodeagent_pods::cgroups::of_all(&facts.cgroup_root)).await {
         tracing::warn!(%error, "cannot remove all that an agent before this one has left");
     }
     Ok(())
@@ -138,7 +139,7 @@ fn take_standard_paths(paths: &StandardPaths, options: &Options, runtime: &Runti
     if !paths.bind_directories(&options.root_dir, &options.cni_conf_dir) {
         return None;
     }
-    let started = show_kubelet_process(runtime::PAUSE_BINARY, &options.root_dir.join("runtime/bin"));
+    let started = show_kubelet_process(nodeagent_host::helpers::PAUSE, &options.root_dir.join("runtime/bin"));
     started.inspect_err(|error| tracing::warn!(%error, "Longhorn will not find the kubelet's directory")).ok()
 }
 
@@ -148,7 +149,7 @@ fn share_resolv_conf(options: &Options) -> std::io::Result<()> {
     let directory = options.runtime_dir.join("proxy");
     std::fs::create_dir_all(&directory)?;
     let fresh = directory.join("resolv.conf.new");
-    crate::untrusted::remove_tree(&fresh)?;
+    nodeagent_host::untrusted::remove_tree(&fresh)?;
     std::os::unix::fs::symlink(
         std::path::absolute(&options.resolv_conf).unwrap_or_else(|_| "/dev/null".into()),
         &fresh,

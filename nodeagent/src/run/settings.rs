@@ -7,24 +7,25 @@ use std::time::Duration;
 
 use keelson_objects::storage::directories::{CONFIRMS, FOLDER};
 use keelson_objects::storage::moves::CAPABLE;
+use nodeagent_host::machine::readings::Machine;
+use nodeagent_host::machine::thresholds::Thresholds;
+use nodeagent_host::resources::quantity_milli;
+use nodeagent_images::registries::providers::Providers;
+use nodeagent_pods::context::NodeFacts;
+use nodeagent_pods::node_facts::ClusterDns;
+use nodeagent_resources::cpus::Topology;
+use nodeagent_resources::cpus::list::{self, CpuSet};
+use nodeagent_resources::huge_pages;
+use nodeagent_resources::volumes::directories::Directories;
+use nodeagent_runtime::{self as runtime, Registries};
 
 use super::error::Error;
-use crate::context::NodeFacts;
-use crate::cpus::Topology;
-use crate::cpus::list::{self, CpuSet};
 use crate::images::collector;
-use crate::machine::readings::Machine;
-use crate::machine::thresholds::Thresholds;
+use crate::kubelet_configuration;
 use crate::node::capacity::{self, Resources};
 use crate::node::object::{self, Description};
 use crate::node::{addresses, cni_config, info};
-use crate::node_facts::ClusterDns;
 use crate::options::{DualStack, Options};
-use crate::registries::providers::Providers;
-use crate::resources::quantity_milli;
-use crate::runtime::{self, Registries};
-use crate::volumes::directories::Directories;
-use crate::{huge_pages, kubelet_configuration};
 
 const ATTACHED_BY_CONTROLLER: &str = "volumes.kubernetes.io/controller-managed-attach-detach";
 

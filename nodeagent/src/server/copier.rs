@@ -5,6 +5,7 @@ use futures::{StreamExt as _, TryStreamExt as _};
 use keelson_wire::volumes::Piece;
 use keelson_wire::volumes::moves_server::Moves;
 use keelson_wire::volumes::volumes_server::Volumes;
+use nodeagent_pods::context::Context;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::UnixStream;
 use tokio_util::io::ReaderStream;
@@ -12,7 +13,6 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::service::NodeService;
-use crate::context::Context;
 use crate::copiers::PIECE_BYTES;
 use crate::{backups, moves, standby};
 
@@ -65,7 +65,7 @@ fn connect(
     let (output, mut input) =
         copier.map_err(|error| Status::internal(format!("cannot start a copier: {error}")))?.into_split();
     let (mut pieces, ending) = (request.into_inner(), over.clone());
-    tokio::spawn(over.clone().run_until_cancelled_owned(async move {
+    keelson_process::spawn(over.clone().run_until_cancelled_owned(async move {
         while let Ok(Some(piece)) = pieces.message().await
             && input.write_all(&piece.data).await.is_ok()
         {}

@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use futures::Stream;
 use keelson_wire::node::{ExecInput, ExecOutput, exec_input, exec_output};
+use nodeagent_runtime::{Output, Resizer, Session, TerminalSize};
 use tokio::io::AsyncWriteExt as _;
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
 use super::quota::{Kind, Quota};
-use crate::runtime::{Output, Resizer, Session, TerminalSize};
 
 /// When a session ends with its input, what the process still says in this time is handed over.
 const LAST_WORDS: Duration = Duration::from_secs(1);
@@ -36,7 +36,7 @@ pub fn stream(
     command: Option<Command>,
 ) -> impl Stream<Item = Result<ExecOutput, Status>> + Send {
     let (sink, outputs) = mpsc::channel(1);
-    tokio::spawn(serve(session, inputs, command, sink));
+    keelson_process::spawn(serve(session, inputs, command, sink));
     ReceiverStream::new(outputs)
 }
 

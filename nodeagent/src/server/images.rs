@@ -6,10 +6,9 @@ use http_body_util::{BodyExt as _, Full, Limited, StreamBody};
 use hyper::body::{Frame, Incoming};
 use keelson_images::protocol::{CHUNK_BYTES, Route};
 use keelson_process::BoxError;
+use nodeagent_pods::context::Context;
 use serde_json::json;
 use tonic::body::Body;
-
-use crate::context::Context;
 
 /// The API server sets this on what it passes on for a user of `nodes/proxy`, who has no right to images.
 const PROXIED: &str = "x-forwarded-uri";
@@ -42,7 +41,7 @@ async fn serve(context: &Context, route: Route, request: Request<Incoming>) -> R
     let holder = context.pushed.clone().ok_or("this agent holds no images")?;
     let (store, is_head) = (holder.peers.store.clone(), request.method() == Method::HEAD);
     let body = Limited::new(request.into_body(), CHUNK_BYTES as usize).collect().await?.to_bytes();
-    let streamed = |pieces: crate::blobs::Pieces| {
+    let streamed = |pieces: nodeagent_images::blobs::Pieces| {
         if is_head { Body::empty() } else { Body::new(StreamBody::new(pieces.map_ok(Frame::data))) }
     };
     let reply = match route {
@@ -53,7 +52,7 @@ async fn serve(context: &Context, route: Route, request: Request<Incoming>) -> R
             json!(store.with(&scope, move |files| files.write(&blob, offset, &body)).await?)
         }
         // A long copy outlives the request that has asked for it.
-        Route::Hold => json!(tokio::spawn(holder.hold(serde_json::from_slice(&body)?)).await??),
+        Route::Hold => json!(keelson_process::spawn(holder.hold(serde_json::from_slice(&body)?)).await??),
         Route::Survey => json!(holder.survey(serde_json::from_slice(&body)?).await?),
         Route::Read(scope, digest, offset) => {
             return Ok(whole(store.with(&scope, move |files| files.read_chunk(&digest, offset)).await?));

@@ -7,12 +7,12 @@ use std::net::IpAddr;
 use keelson_wire::node::inspection_server::Inspection;
 use keelson_wire::node::listeners_response::Listener;
 use keelson_wire::node::{ListenersRequest, ListenersResponse};
+use nodeagent_runtime::Sandbox;
+use nodeagent_runtime::handlers::{Handler, RUNC};
 use tonic::{Request, Response, Status};
 
 use super::quota::Kind;
 use super::service::NodeService;
-use crate::runtime::Sandbox;
-use crate::runtime::handlers::{Handler, RUNC};
 
 /// Each table with its protocol, and the state of a socket that waits.
 const TABLES: [(&str, &str, &str); 4] =
@@ -28,7 +28,7 @@ impl Inspection for NodeService {
             return Ok(Response::new(ListenersResponse::default()));
         };
         let permit = self.quota.take(&sandbox.pod.namespace, Kind::Log)?;
-        let reading = tokio::task::spawn_blocking(move || (read(pid), permit).0);
+        let reading = keelson_process::spawn_blocking(move || (read(pid), permit).0);
         let listeners = reading.await.map_err(|error| Status::internal(error.to_string()))??;
         Ok(Response::new(ListenersResponse { listeners }))
     }

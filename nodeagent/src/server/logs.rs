@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::OptionFuture;
+use nodeagent_host::log_files::Cursor;
+use nodeagent_host::watch_file::DirectoryWatch;
+use nodeagent_pods::context::Context;
+use nodeagent_runtime as runtime;
 use tokio::sync::mpsc;
 
 use super::log_format::Renderer;
-use crate::context::Context;
-use crate::log_files::Cursor;
-use crate::runtime;
-use crate::watch_file::DirectoryWatch;
 
 /// No notification tells of a directory that was deleted and is made anew. The kubelet polls as often.
 const POLL: Duration = Duration::from_secs(1);
@@ -31,7 +31,7 @@ pub async fn read(context: Context, reading: Reading, sink: mpsc::Sender<Bytes>)
     let path = container.log_path.clone();
     let directory = path.with_file_name("");
     let mut events = context.runtime.events();
-    let mut cursor = tokio::task::spawn_blocking(move || Cursor::open(&path, tail)).await??;
+    let mut cursor = keelson_process::spawn_blocking(move || Cursor::open(&path, tail)).await??;
     let mut watch;
     loop {
         // The watch begins before the read, so that no change falls between.
@@ -39,7 +39,7 @@ pub async fn read(context: Context, reading: Reading, sink: mpsc::Sender<Bytes>)
         let is_last = !follow || !is_running(&context, &container.id).await;
         loop {
             let lines;
-            (lines, cursor) = tokio::task::spawn_blocking(move || (cursor.read(), cursor)).await?;
+            (lines, cursor) = keelson_process::spawn_blocking(move || (cursor.read(), cursor)).await?;
             let lines = lines?;
             let Some(lines) = lines.strip_suffix(b"\n") else { break };
             let mut output = Vec::with_capacity(lines.len());

@@ -23,14 +23,13 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use keelson_process::BoxError;
 use keelson_process::identity::{self, ClientAuth, TlsFiles};
+use nodeagent_pods::context::Context;
+use nodeagent_pods::dispatcher::Directory;
 use tokio::net::TcpListener;
-
-use crate::context::Context;
-use crate::pods::dispatcher::Directory;
-use crate::usage::Meter;
 
 #[doc(hidden)]
 pub use crate::released::{open, open_with};
+use crate::usage::Meter;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {

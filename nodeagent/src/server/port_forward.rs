@@ -14,6 +14,7 @@ use futures::Stream;
 use keelson_wire::node::{PortForwardInput, PortForwardOutput, port_forward_input, port_forward_output};
 use keelson_wire::observation::TRIAL_PORTS;
 use nix::sched::{CloneFlags, setns};
+use nodeagent_runtime::Sandbox;
 use socket2::{Domain, Socket, Type};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -22,7 +23,6 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
 use super::quota::{Kind, Quota};
-use crate::runtime::Sandbox;
 
 /// Pieces that wait in each direction; then the sender pauses.
 const PIECES: usize = 4;
@@ -49,7 +49,7 @@ pub fn stream(
     inputs: Streaming<PortForwardInput>,
 ) -> impl Stream<Item = Result<PortForwardOutput, Status>> + Send {
     let (sink, outputs) = mpsc::channel(PIECES);
-    tokio::spawn(serve(sandbox, addresses, quota, inputs, sink));
+    keelson_process::spawn(serve(sandbox, addresses, quota, inputs, sink));
     ReceiverStream::new(outputs)
 }
 
@@ -82,7 +82,7 @@ async fn serve(
                 connections.insert(number, data);
                 let target = Target { netns: sandbox.netns.clone(), addresses: addresses.clone(), port };
                 let sink = sink.clone();
-                tokio::spawn(async move {
+                keelson_process::spawn(async move {
                     let _permit = permit;
                     // A pod may keep its end open for ever after the caller has gone.
                     tokio::select! {

@@ -12,6 +12,10 @@ use keelson_wire::node::{
     ExecInput, ExecOutput, ExecStart, LogChunk, LogsRequest, MeasureRequest, Measurement, PortForwardInput,
     PortForwardOutput, exec_input, port_forward_input,
 };
+use nodeagent_pods::context::Context;
+use nodeagent_pods::dispatcher::Directory;
+use nodeagent_resources::spec;
+use nodeagent_runtime::{Container, ContainerFilter, ContainerState, ExecSpec};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
@@ -20,10 +24,6 @@ use super::log_format::{Filter, Renderer};
 use super::logs::{self, Reading};
 use super::quota::{Kind, Quota};
 use super::{exec, port_forward};
-use crate::context::Context;
-use crate::pods::dispatcher::Directory;
-use crate::runtime::{Container, ContainerFilter, ContainerState, ExecSpec};
-use crate::spec;
 use crate::usage::Meter;
 
 /// Chunks that wait for a slow reader; then reading pauses.
@@ -71,7 +71,7 @@ impl Node for NodeService {
         let (sink, chunks) = mpsc::channel::<Bytes>(CHUNKS);
         let (failures, failed) = mpsc::channel::<Status>(1);
         let context = self.context.clone();
-        tokio::spawn(async move {
+        keelson_process::spawn(async move {
             if let Err(error) = logs::read(context, reading, sink).await {
                 // The reader may be gone, which is one way for a log to end.
                 let _ = failures.send(Status::internal(format!("cannot read the log: {error}"))).await;

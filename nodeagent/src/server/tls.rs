@@ -65,7 +65,7 @@ pub fn accept(
     let acceptor = TlsAcceptor::from(Arc::new(configuration));
     let guests = Guests::default();
     let (ready, connections) = mpsc::channel(16);
-    tokio::spawn(async move {
+    keelson_process::spawn(async move {
         keelson_process::supervised!("listener", shake_hands(&listener, &acceptor, &guests, &ready, &shutdown)).await
     });
     tokio_stream::wrappers::ReceiverStream::new(connections)
@@ -93,7 +93,7 @@ async fn shake_hands(
         };
         let acceptor = acceptor.clone();
         let ready = ready.clone();
-        tokio::spawn(async move {
+        keelson_process::spawn(async move {
             // Small messages are keystrokes: they do not wait for company.
             let _ = stream.set_nodelay(true);
             let handshake = tokio::time::timeout(HANDSHAKE, acceptor.accept(stream));

@@ -7,13 +7,12 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use keelson_process::BoxError;
+use nodeagent_pods::context::Context;
+use nodeagent_pods::dispatcher::Directory;
+use nodeagent_pods::memory::{PodVerdict, TERMINATED};
+use nodeagent_pods::message::Message;
+use nodeagent_resources::{events, spec};
 use tokio::sync::Notify;
-
-use crate::context::Context;
-use crate::pods::dispatcher::Directory;
-use crate::pods::memory::{PodVerdict, TERMINATED};
-use crate::pods::message::Message;
-use crate::{events, spec};
 
 const RETRY: Duration = Duration::from_secs(60);
 const MESSAGE: &str = "Pod was terminated in response to imminent node shutdown.";

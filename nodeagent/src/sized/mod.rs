@@ -1,6 +1,6 @@
 //! The agent's part in volumes of the class `sized` and their snapshots. [`keelson_objects::storage::sized`] describes the protocol.
 //!
-//! Empty images are created, mounted and removed [like directories](crate::volumes::provision). All other work is a [`Job`].
+//! Empty images are created, mounted and removed [like directories](nodeagent_resources::volumes::provision). All other work is a [`Job`].
 
 mod plan;
 mod room;
@@ -20,11 +20,10 @@ use keelson_client::local_volumes::image_mode;
 use keelson_client::snapshots::VolumeSnapshotContent;
 use keelson_objects::storage::directories::NODE;
 use keelson_process::{Backoff, BoxError, supervised};
-use tokio::time::{Instant, sleep};
-
-use crate::untrusted::{FILE_SYSTEM_TIMEOUT, blocking_within};
+use nodeagent_host::untrusted::{FILE_SYSTEM_TIMEOUT, blocking_within};
 use plan::{Findings, Job};
 pub use shared::Shared;
+use tokio::time::{Instant, sleep};
 
 /// How soon a file system that has shut down is noticed, and a failed job's delay is over.
 const POLL: Duration = Duration::from_secs(5);

@@ -9,9 +9,9 @@ use keelson_client::snapshots::VolumeSnapshotContent;
 use keelson_objects::storage::moves;
 use keelson_objects::storage::sized::{Action, Source, State};
 use keelson_objects::storage::snapshots::{FINALIZER, MAX_TOGETHER, SCHEDULED, TOGETHER};
+use nodeagent_resources::volumes::provision;
 
 use crate::local_volumes::is_wanted;
-use crate::volumes::provision;
 
 /// Each has the name of its volume, or those of its VolumeSnapshotContents.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

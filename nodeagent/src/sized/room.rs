@@ -16,14 +16,14 @@ use keelson_client::{Patch, reference};
 use keelson_objects::storage::sized::{ROOM, Room, State};
 use keelson_objects::storage::snapshots::{GIVEN_UP, SCHEDULED};
 use keelson_process::BoxError;
+use nodeagent_host::machine::pressure::Readings;
+use nodeagent_resources::volumes::{kernel, provision, room};
 use nodeagent_volumes::moves::Transit;
 use nodeagent_volumes::sized::{Pool, Usage, find_mkfs};
 use serde_json::json;
 
 use super::shared::Shared;
 use crate::local_volumes::{end_period, is_wanted};
-use crate::machine::pressure::Readings;
-use crate::volumes::{kernel, provision, room};
 
 const POLL: Duration = Duration::from_secs(2);
 const POLL_WITHOUT_POOL: Duration = Duration::from_secs(20);

@@ -10,12 +10,12 @@ use keelson_objects::storage::{PROVISIONED_BY, directories};
 use keelson_process::BoxError;
 use keelson_standby::primary::must_set_aside;
 use keelson_standby::{SET_ASIDE, SetAside, annotation};
+use nodeagent_resources::volumes::standbys::fetch;
 use nodeagent_volumes::standby::{Copies, set_aside};
 use serde_json::json;
 
 use super::shared::Shared;
 use crate::volume_users::fence_if_unused;
-use crate::volumes::standbys::fetch;
 
 const POLL: Duration = Duration::from_millis(500);
 /// A node that has just returned needs a moment to remove its old pods.
@@ -30,7 +30,7 @@ pub async fn if_ordered(shared: &Shared, content: &VolumeSnapshotContent) -> Res
     // The PersistentVolume may be gone, and the pods' links are found by its name and its kind alone.
     let metadata = json!({"name": order.volume, "annotations": {PROVISIONED_BY: directories::PROVISIONER}});
     let outline = json!({"metadata": metadata, "spec": {"local": {"path": "", "fsType": FILE_SYSTEM}}});
-    let (context, outline) = (&shared.context, Arc::new(serde_json::from_value(outline)?));
+    let (context, outline) = (&shared.context, Arc::new(keelson_client::codecs::from_value(outline)?));
     for _ in 0..MAX_POLLS {
         let holding = shared.on_disk(&order.volume, |images, name| Copies(images).holding(name)).await?;
         let volume = fetch(&context.client, &order.volume).await?.unwrap_or_default();

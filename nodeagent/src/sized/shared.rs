@@ -7,13 +7,13 @@ use keelson_client::informer::Informer;
 use keelson_client::snapshots::VolumeSnapshotContent;
 use keelson_objects::storage::sized::PROVISIONER;
 use keelson_process::BoxError;
+use nodeagent_host::machine::pressure::Thresholds;
+use nodeagent_host::untrusted::blocking;
+use nodeagent_pods::context::Context;
+use nodeagent_pods::dispatcher::Directory;
 use nodeagent_volumes::sized::Images;
 
-use crate::context::Context;
 use crate::local_volumes::subject;
-use crate::machine::pressure::Thresholds;
-use crate::pods::dispatcher::Directory;
-use crate::untrusted::blocking;
 
 pub struct Shared {
     pub context: Context,

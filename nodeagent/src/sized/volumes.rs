@@ -10,6 +10,11 @@ use keelson_copier::frame;
 use keelson_objects::storage::moves;
 use keelson_objects::storage::sized::{Action, Operation, Outcome, REPORT, Report, Shape, Source, State};
 use keelson_process::BoxError;
+use nodeagent_host::untrusted::blocking;
+use nodeagent_pods::state_file;
+use nodeagent_resources::volumes::provision::Fence;
+use nodeagent_resources::volumes::{local_mounts, sub_paths};
+use nodeagent_runtime::ContainerFilter;
 use nodeagent_volumes::moves::{ARGUMENT, Role};
 use nodeagent_volumes::sized::{Images, Slot};
 use serde_json::json;
@@ -19,12 +24,7 @@ use super::shared::Shared;
 use super::snapshots;
 use crate::copiers::{Copier, await_done, retry_mounts};
 use crate::local_volumes::subject;
-use crate::pods::state_file;
-use crate::runtime::ContainerFilter;
-use crate::untrusted::blocking;
 use crate::volume_users::fence_if_unused;
-use crate::volumes::provision::Fence;
-use crate::volumes::{local_mounts, sub_paths};
 
 const POLL: Duration = Duration::from_millis(100);
 /// The containers of a volume that has shut down can write nothing more to it.

@@ -5,15 +5,15 @@ use std::io;
 use keelson_copier::frame;
 use keelson_objects::storage::sized::Shape;
 use keelson_standby::replica::{self, Grant, Proof};
+use nodeagent_pods::context::Context;
+use nodeagent_resources::volumes::standbys::{fetch, largest_shape, state};
 use nodeagent_volumes::standby::{ARGUMENT, Role};
 use tokio::net::UnixStream;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
-use crate::context::Context;
 use crate::copiers::Copier;
-use crate::volumes::standbys::{fetch, largest_shape, state};
 
 /// A session is a call like that of a move. It names the leader, and has this before the ID of the pair.
 pub const ID_PREFIX: &str = "standby:";
@@ -54,7 +54,7 @@ pub async fn start_receiver(
     let permit = RECEIVERS.try_acquire().map_err(|_| io::Error::other("the node keeps too many standbys"))?;
     let Copier { mut process, peer, mut control } = Copier::start(ARGUMENT, context)?;
     frame::send(&mut control, &Role::Receive(members), &[]).await?;
-    tokio::spawn(async move {
+    keelson_process::spawn(async move {
         let mut is_first = true;
         while let Some(Ok((proofs, _))) = over.run_until_cancelled(frame::receive::<Vec<Proof>>(&mut control)).await {
             for (name, proof) in names.iter().zip(proofs) {

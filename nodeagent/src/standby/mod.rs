@@ -6,10 +6,10 @@ mod reports;
 
 use std::sync::Arc;
 
+pub use incoming::{ID_PREFIX, authorize, start_receiver};
 use keelson_process::supervised;
 
 use crate::moves::Mover;
-pub use incoming::{ID_PREFIX, authorize, start_receiver};
 
 /// Updates the standbys of this node's volumes, and reports on the copies that it keeps for others. Runs until the shutdown.
 pub async fn run(mover: Arc<Mover>) {

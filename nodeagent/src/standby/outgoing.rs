@@ -11,6 +11,9 @@ use keelson_process::supervision::caught;
 use keelson_process::{Backoff, BoxError};
 use keelson_standby::primary::{Duty, duty};
 use keelson_standby::{Pair, Volume, next_generation};
+use nodeagent_host::untrusted::blocking;
+use nodeagent_resources::volumes::provision::Fence;
+use nodeagent_resources::volumes::standbys::{group_of, state};
 use nodeagent_volumes::agent::Request;
 use nodeagent_volumes::standby::{ARGUMENT, Command, Notice, Role, hand_over};
 use serde::Deserialize;
@@ -24,10 +27,7 @@ use crate::backups::Interruption;
 use crate::copiers::{Copier, STALL_TIMEOUT, retry_mounts};
 use crate::local_volumes::subject;
 use crate::moves::Mover;
-use crate::untrusted::blocking;
 use crate::volume_users::fence_if_unused;
-use crate::volumes::provision::Fence;
-use crate::volumes::standbys::{group_of, state};
 
 /// The next update follows after this time, or after [`RUN_PER_PAUSE`] times the last pause of the pods.
 const INTERVAL: Duration = Duration::from_secs(3);
@@ -55,7 +55,7 @@ pub async fn run(mover: &Arc<Mover>) {
                 let updater = Updater::new(mover.clone(), pair);
                 let guard = updater.over.clone().drop_guard();
                 // It is cancelled and not aborted, because it has to resume the pods that it has paused.
-                tokio::spawn(updater.run().boxed());
+                keelson_process::spawn(updater.run().boxed());
                 guard
             });
             running.insert(key, guard);

@@ -14,15 +14,15 @@ use keelson_process::BoxError;
 use keelson_process::metrics::Gauges;
 use keelson_standby::replica::{self, Holding};
 use keelson_standby::{NODE, REPORT};
+use nodeagent_host::untrusted::blocking_within;
+use nodeagent_pods::context::Context;
+use nodeagent_resources::volumes::standbys::{Incoming, fetch, group_of, state};
 use nodeagent_volumes::kernel::boot_time;
 use nodeagent_volumes::standby::Copies;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
-use crate::context::Context;
 use crate::moves::Mover;
-use crate::untrusted::blocking_within;
-use crate::volumes::standbys::{Incoming, fetch, group_of, state};
 
 const POLL: Duration = Duration::from_secs(2);
 /// Work on the disk goes on after this time, and the other copies do not wait for it.

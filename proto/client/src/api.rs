@@ -8,7 +8,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::client::Call;
-use crate::json::decode;
+use crate::json::{decode, encode};
 use crate::{Client, DeleteOptions, Error, ListOptions, Patch, Resource, WatchOptions, WatchStream};
 
 /// A resource, in one namespace or in all. Cheap to clone.
@@ -52,11 +52,6 @@ struct ListMeta {
     continue_token: String,
 }
 
-fn encode<T: Serialize + ?Sized>(what: &'static str, object: &T) -> Result<Bytes, Error> {
-    let bytes = serde_json::to_vec(object).map_err(|error| Error::Encode { what, message: error.to_string() })?;
-    Ok(bytes.into())
-}
-
 impl<K> Api<K> {
     pub(crate) fn new(client: Client, resource: Resource, namespace: &str) -> Api<K> {
         Api { client, resource, namespace: namespace.to_owned(), kind: PhantomData }
@@ -77,10 +72,15 @@ impl<K> Api<K> {
         }
     }
 
-    async fn send(&self, verb: Verb, name: &str, subresource: &str, body: Bytes) -> Result<Bytes, Error> {
+    fn send(
+        &self,
+        verb: Verb,
+        name: &str,
+        subresource: &str,
+        body: Bytes,
+    ) -> impl Future<Output = Result<Bytes, Error>> {
         let target = self.target(name, subresource);
-        let call = Call { verb, target, options: wire::Options::default(), body, content_type: "" };
-        self.client.call(call).await
+        self.client.call(Call { verb, target, options: wire::Options::default(), body, content_type: "" })
     }
 
     /// Deletes; done when this returns unless finalizers or a grace period hold the object.

@@ -115,6 +115,7 @@ impl Client {
         &self.transport
     }
 
+    #[keelson_process::boxed]
     pub(crate) async fn call(&self, call: Call) -> Result<Bytes, Error> {
         let writes = !matches!(call.verb, Verb::Get | Verb::List);
         let mut options = call.options;
@@ -141,6 +142,7 @@ impl Client {
         Err(Error::Api(status_error(&response.body, response.code)))
     }
 
+    #[keelson_process::boxed]
     pub(crate) async fn watch(
         &self,
         target: wire::Target,

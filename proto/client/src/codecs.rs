@@ -1,19 +1,22 @@
 //! The codecs of what several components read and write, compiled here once and not in each of them: rustc takes generic functions
-//! that a crate below has compiled already (but for opt-level 2 and 3).
+//! that a crate below has compiled already (at opt-level 2 and 3 only those that are never inlined).
 
 use std::hint::black_box;
 
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{
-    ConfigMap, Endpoints, Event, Namespace, Node, PersistentVolume, PersistentVolumeClaim, Pod, PodTemplateSpec,
-    Secret, Service, ServiceAccount,
+    ConfigMap, Endpoints, Event, Namespace, Node, PersistentVolume, PersistentVolumeClaim, Pod, Secret, Service,
+    ServiceAccount,
 };
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::api::node::v1::RuntimeClass;
+use k8s_openapi::api::resource::v1::{ResourceClaim, ResourceSlice};
 use k8s_openapi::api::storage::v1::StorageClass;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde_json::{Error, Value};
+use serde_json::Value;
+
+use crate::json::{decode, encode};
 
 /// Never called: that it could be has everything compiled that it names.
 #[doc(hidden)]
@@ -28,20 +31,21 @@ pub fn compiled() {
     json::<PersistentVolume>();
     json::<PersistentVolumeClaim>();
     json::<Pod>();
+    json::<ResourceClaim>();
+    json::<ResourceSlice>();
     json::<RuntimeClass>();
     json::<Secret>();
     json::<Service>();
     json::<ServiceAccount>();
     json::<StorageClass>();
-    value::<PodTemplateSpec>();
 }
 
 fn json<T: Serialize + DeserializeOwned>() {
-    black_box(serde_json::from_slice::<T> as fn(&'static [u8]) -> Result<T, Error>);
-    black_box(serde_json::to_vec::<T> as fn(&T) -> Result<Vec<u8>, Error>);
+    black_box([decode::<T> as *const (), encode::<T> as *const (), from_value::<T> as *const ()]);
 }
 
-fn value<T: Serialize + DeserializeOwned + 'static>() {
-    black_box(serde_json::from_value::<T> as fn(Value) -> Result<T, Error>);
-    black_box(serde_json::to_value::<&T> as fn(&'static T) -> Result<Value, Error>);
+/// Does what `serde_json::from_value` does, through text. That is slower, but needs no second decoder for the type.
+#[inline(never)]
+pub fn from_value<T: DeserializeOwned>(value: Value) -> serde_json::Result<T> {
+    serde_json::from_slice(&serde_json::to_vec(&value)?)
 }

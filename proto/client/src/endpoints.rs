@@ -43,6 +43,7 @@ impl Acknowledger {
     }
 
     /// Runs until it is dropped. Terminating pods wait for this process for as long as it runs.
+    #[keelson_process::boxed]
     pub async fn run(&self, client: &Client) -> Infallible {
         keelson_process::supervised!("endpoint-acknowledgements", self.reconnect(client)).await
     }

@@ -1,5 +1,7 @@
-//! Decodes the API server's JSON into typed objects.
+//! Converts between the API server's JSON and typed objects. Nothing is inlined, so that [`crate::codecs`] serves every crate.
 
+use bytes::Bytes;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::Error;
@@ -9,10 +11,17 @@ const UNSET_TIME: &str = r#""lastTransitionTime":null"#;
 const ZERO_TIME: &str = r#""lastTransitionTime":"0001-01-01T00:00:00Z""#;
 
 /// `what` names the JSON in the error.
+#[inline(never)]
 pub(crate) fn decode<T: DeserializeOwned>(what: &'static str, json: &[u8]) -> Result<T, Error> {
     serde_json::from_slice(json)
         .or_else(|error| serde_json::from_slice(with_zero_times(json).ok_or(error)?.as_bytes()))
         .map_err(|error| Error::Decode { what, message: error.to_string() })
+}
+
+#[inline(never)]
+pub(crate) fn encode<T: Serialize + ?Sized>(what: &'static str, object: &T) -> Result<Bytes, Error> {
+    let bytes = serde_json::to_vec(object).map_err(|error| Error::Encode { what, message: error.to_string() })?;
+    Ok(bytes.into())
 }
 
 /// A Service's condition is valid without a time, but k8s-openapi's `Condition` needs one. Returns `None` if no time is unset.

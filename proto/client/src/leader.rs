@@ -133,6 +133,7 @@ impl Candidate {
     }
 
     /// Waits until this candidate leads; `None` if the process is asked to end before.
+    #[keelson_process::boxed]
     pub async fn lead(&mut self, shutdown: &Shutdown) -> Option<Leadership> {
         let lease = shutdown.token().run_until_cancelled(self.win()).await?;
         self.led_since = Some(Instant::now());
@@ -197,7 +198,7 @@ fn lead(elector: Elector, lease: Lease, shutdown: &Shutdown) -> Leadership {
     let ended = shutdown.child();
     // Renewals go on while the process winds down: only release and loss end them.
     let stop_renewing = Shutdown::new();
-    let renewing = tokio::spawn(renew(elector.clone(), lease, stop_renewing.clone(), ended.clone()));
+    let renewing = keelson_process::spawn(renew(elector.clone(), lease, stop_renewing.clone(), ended.clone()));
     Leadership { elector, guard, ended, renewing, stop_renewing }
 }
 

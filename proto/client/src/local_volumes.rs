@@ -43,7 +43,7 @@ pub fn affinity(node: &Node) -> VolumeNodeAffinity {
     let label = node.metadata.labels.as_ref().and_then(|labels| labels.get(HOSTNAME));
     let hostnames = Vec::from_iter(label.or(node.metadata.name.as_ref()));
     let term = json!({"matchExpressions": [{"key": HOSTNAME, "operator": "In", "values": hostnames}]});
-    serde_json::from_value(json!({"required": {"nodeSelectorTerms": [term]}})).expect("it is an affinity")
+    crate::codecs::from_value(json!({"required": {"nodeSelectorTerms": [term]}})).expect("it is an affinity")
 }
 
 /// Returns the address by which other nodes reach the node.
@@ -57,6 +57,7 @@ pub fn agent_address(node: &Node) -> Option<SocketAddr> {
 }
 
 /// Sets annotations as [`moves::patch`] takes them. Fails with a conflict if the volume has changed.
+#[keelson_process::boxed]
 pub async fn annotate(
     client: &Client,
     volume: &PersistentVolume,

@@ -68,7 +68,7 @@ async fn attend<State: Default + Send + 'static>(
             _ => continue,
         };
         let replier = replier.clone();
-        let replied = tokio::task::spawn_blocking(move || (replier(&mut state, &question), state)).await;
+        let replied = keelson_process::spawn_blocking(move || (replier(&mut state, &question), state)).await;
         let reply;
         (reply, state) = replied.unwrap_or_else(|error| (Err(error.to_string()), State::default()));
         api.create_subresource::<_, IgnoredAny>(&id, REPLY, &reply).await.map(drop).or_else(|error| match error {

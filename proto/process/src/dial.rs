@@ -12,6 +12,7 @@ use tokio::net::TcpStream;
 use tower::{BoxError, Service};
 
 /// Opens a TCP connection to `HOST:PORT`, where an IPv6 address has brackets. The host's addresses of one family share `timeout`.
+#[crate::boxed]
 pub async fn dial(authority: &str, timeout: Duration) -> io::Result<TcpStream> {
     dial_by(GaiResolver::new(), authority, timeout).await
 }

@@ -122,6 +122,7 @@ impl Health {
 
     /// Serves the endpoints at `address` until the shutdown, over TLS if a configuration is given. Returns the bound
     /// address at once; serving goes on in the background.
+    #[crate::boxed]
     pub async fn serve(
         &self,
         address: SocketAddr,
@@ -132,7 +133,7 @@ impl Health {
         let bound = listener.local_addr()?;
         let acceptor = tls.map(|configuration| TlsAcceptor::from(Arc::new(configuration)));
         let health = self.clone();
-        tokio::spawn(async move {
+        crate::spawn(async move {
             let slots = Arc::new(Semaphore::new(MAX_CONNECTIONS));
             crate::supervised!("health-listener", health.accept(&listener, acceptor.as_ref(), &slots, &shutdown)).await
         });
@@ -162,7 +163,7 @@ impl Health {
             };
             let health = self.clone();
             let acceptor = acceptor.cloned();
-            tokio::spawn(async move {
+            crate::spawn(async move {
                 let _slot = slot;
                 // A client that disconnects is no error of this process.
                 let _ = tokio::time::timeout(MAX_CONNECTION_TIME, health.serve_connection(stream, acceptor)).await;

@@ -40,10 +40,13 @@ pub use polling::next_poll;
 pub use process::{Process, main};
 pub use shutdown::Shutdown;
 pub use socket_store::SocketStore;
-pub use task::{spawn, spawn_thread};
+pub use task::{spawn, spawn_blocking, spawn_on, spawn_thread};
 pub use telemetry::Options as TelemetryOptions;
 #[doc(hidden)]
-pub use {backoff::Backoff, dial::dial, keelson_formats::version, stamps::Stamps, token_bucket::TokenBucket};
+pub use {
+    backoff::Backoff, dial::dial, keelson_boxed::boxed, keelson_formats::version, stamps::Stamps,
+    token_bucket::TokenBucket,
+};
 
 /// The error of a component's `run`: printed once, with its causes, before the process ends non-zero.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync + 'static>;

@@ -5,6 +5,7 @@ use std::future::Future;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use futures::future::{LocalBoxFuture, TryFutureExt as _};
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::health::Health;
@@ -63,6 +64,16 @@ where
     Ending: Future<Output = Result<(), Failure>>,
     Failure: Into<BoxError>,
 {
+    run_component(name, telemetry, Box::new(|process| Box::pin(run(process).map_err(Into::into))))
+}
+
+type Component<'a> = LocalBoxFuture<'a, Result<(), BoxError>>;
+
+fn run_component<'a>(
+    name: &'static str,
+    telemetry: &telemetry::Options,
+    run: Box<dyn FnOnce(Process) -> Component<'a> + 'a>,
+) -> ExitCode {
     use_small_pages();
     keelson_tls::provider();
     let system = actix::System::with_tokio_rt(runtime);
@@ -141,17 +152,13 @@ fn listen_for_signals(shutdown: &Shutdown) -> Result<(), BoxError> {
 }
 
 /// Awaits the component's result, but gives up once a shutdown has lasted for the grace period.
-async fn run_with_shutdown_deadline<Ending, Failure>(run: Ending, shutdown: &Shutdown) -> Result<(), BoxError>
-where
-    Ending: Future<Output = Result<(), Failure>>,
-    Failure: Into<BoxError>,
-{
+async fn run_with_shutdown_deadline(run: Component<'_>, shutdown: &Shutdown) -> Result<(), BoxError> {
     let late = async {
         shutdown.begun().await;
         tokio::time::sleep(SHUTDOWN_GRACE).await;
     };
     tokio::select! {
-        outcome = run => outcome.map_err(Into::into),
+        outcome = run => outcome,
         () = late => {
             tracing::warn!(grace_seconds = SHUTDOWN_GRACE.as_secs(), "did not end in time, leaving");
             Ok(())

@@ -183,7 +183,7 @@ impl Hub {
         };
         due.iter().for_each(|bell| bell.notify.notify_one());
         if !due_later.is_empty() {
-            tokio::spawn(async move {
+            keelson_process::spawn(async move {
                 tokio::time::sleep(LATER).await;
                 due_later.iter().for_each(|bell| bell.notify.notify_one());
             });

@@ -46,7 +46,7 @@ impl Guests {
             };
             oldest.abort();
         }
-        own.push_back(tokio::spawn(serve(stream, service, shutdown)).abort_handle());
+        own.push_back(keelson_process::spawn(serve(stream, service, shutdown)).abort_handle());
         true
     }
 }

@@ -66,7 +66,7 @@ impl lease_server::Lease for Lease {
         let (responses, stream) = mpsc::channel(16);
         let requests = self.0.clone();
         let mut incoming = request.into_inner();
-        tokio::spawn(async move {
+        keelson_process::spawn(async move {
             let _call = crate::metrics::Call::stream("etcdserverpb.Lease", "LeaseKeepAlive");
             while let Ok(Some(LeaseKeepAliveRequest { id })) = incoming.message().await {
                 let response = match requests.leases().renew(id).await {

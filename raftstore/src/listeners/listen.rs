@@ -61,7 +61,7 @@ pub async fn listen(endpoint: Endpoint, handler: impl Handler, shutdown: Shutdow
         Some(tls) => {
             let tls = Arc::new(tls);
             let ending = shutdown.clone();
-            tokio::spawn(accept(name, listener, shutdown, slots, move |stream, greeting_slot| {
+            keelson_process::spawn(accept(name, listener, shutdown, slots, move |stream, greeting_slot| {
                 let (tls, handler, ending) = (tls.clone(), handler.clone(), ending.clone());
                 async move {
                     if let Some(stream) = handshake(name, &tls, stream, &ending).await {
@@ -84,7 +84,7 @@ fn serve_as_it_is(
     slots: Arc<Semaphore>,
 ) {
     let ending = shutdown.clone();
-    tokio::spawn(accept(name, listener, shutdown, slots, move |stream, greeting_slot| {
+    keelson_process::spawn(accept(name, listener, shutdown, slots, move |stream, greeting_slot| {
         let (handler, ending) = (handler.clone(), ending.clone());
         async move {
             let greeting = stream.greeting().await;
@@ -158,7 +158,7 @@ async fn accept_all<Source, Welcome>(
             continue;
         }
         let served = welcome(stream, greeting_slot);
-        tokio::spawn(async move {
+        keelson_process::spawn(async move {
             served.await;
             drop(slot);
         });

@@ -35,7 +35,7 @@ impl Maintenance {
     async fn hash(&self, revision: i64) -> Result<HashKvResponse, Status> {
         let state = self.0.machine().state();
         let now = state.revision;
-        let hashed = tokio::task::spawn_blocking(move || hash_kv(&state, revision)).await.map_err(failed)?;
+        let hashed = keelson_process::spawn_blocking(move || hash_kv(&state, revision)).await.map_err(failed)?;
         let hashed = hashed.map_err(|error| match error {
             crate::mvcc::Error::Refused(rejection) => rejection.into(),
             crate::mvcc::Error::Disk(error) => failed(error),
@@ -108,7 +108,7 @@ impl maintenance_server::Maintenance for Maintenance {
             return Ok(response);
         }
         let machine = self.0.machine().clone();
-        let done = tokio::task::spawn_blocking(move || machine.defragment()).await.map_err(failed)?;
+        let done = keelson_process::spawn_blocking(move || machine.defragment()).await.map_err(failed)?;
         done.map_err(failed)?;
         Ok(Response::new(DefragmentResponse { header: self.0.header_now() }))
     }

@@ -165,7 +165,7 @@ impl store_server::Store for Pipeline {
     ) -> Result<Response<Self::PipelineStream>, Status> {
         let (outgoing, stream) = mpsc::channel(16);
         let outgoing = PollSender::new(outgoing).with(|response| ready(Ok::<_, PollSendError<_>>(Ok(response))));
-        tokio::spawn(converse(self.requests.clone(), request.into_inner(), outgoing));
+        keelson_process::spawn(converse(self.requests.clone(), request.into_inner(), outgoing));
         Ok(Response::new(Box::pin(ReceiverStream::new(stream))))
     }
 }

@@ -159,7 +159,7 @@ impl Requests {
         };
         if physical {
             let machine = self.machine().clone();
-            let swept = tokio::task::spawn_blocking(move || {
+            let swept = keelson_process::spawn_blocking(move || {
                 while machine.compact_step()? {}
                 Ok::<_, crate::disk::Error>(())
             });

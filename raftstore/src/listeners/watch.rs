@@ -29,7 +29,7 @@ impl watch_server::Watch for Watch {
         let machine = self.requests.machine().clone();
         let knows_own_changes = request.metadata().contains_key(KNOWS_OWN_CHANGES);
         let settings = Settings { knows_own_changes, ..self.settings.clone() };
-        tokio::spawn(async move {
+        keelson_process::spawn(async move {
             let _call = crate::metrics::Call::stream("etcdserverpb.Watch", "Watch");
             WatchStream::run(machine, settings, request.into_inner(), responses).await;
         });

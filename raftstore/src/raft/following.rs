@@ -122,7 +122,7 @@ impl Following {
             voters.retain(|id, _| membership.get_node(id).is_some());
             let (vote, waiters) = Gate::new();
             let (dialer, asked, timeout) = (self.dialer.clone(), peer.clone(), self.timeout);
-            tokio::spawn(gate::serve(waiters, move || vote_of(dialer.clone(), id, asked.clone(), timeout)));
+            keelson_process::spawn(gate::serve(waiters, move || vote_of(dialer.clone(), id, asked.clone(), timeout)));
             voters.insert(id, Voter { peer: peer.clone(), vote });
         }
         voters.get(&id)?.vote.enqueue().ok()

@@ -178,7 +178,7 @@ impl LogWriter {
     ) -> Self {
         let (jobs, mut queue) = tokio::sync::mpsc::unbounded_channel();
         let mut writer = Writer::new(journal, progress, None);
-        tokio::spawn(async move {
+        keelson_process::spawn(async move {
             let mut waiting = None;
             loop {
                 let first = match waiting.take() {

@@ -14,7 +14,7 @@ mod threads {
 
     /// Runs `work` on a blocking thread and returns its result.
     pub async fn run<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, JoinError> {
-        tokio::task::spawn_blocking(work).await
+        keelson_process::spawn_blocking(work).await
     }
 
     /// Runs `work` on a blocking thread and streams the items that it sends, buffering up to `capacity`. The send
@@ -25,7 +25,7 @@ mod threads {
         Work: FnOnce(&mut dyn FnMut(T) -> bool) + Send + 'static,
     {
         let (sender, receiver) = mpsc::channel(capacity);
-        tokio::task::spawn_blocking(move || work(&mut |item| sender.blocking_send(item).is_ok()));
+        keelson_process::spawn_blocking(move || work(&mut |item| sender.blocking_send(item).is_ok()));
         ReceiverStream::new(receiver)
     }
 }

@@ -185,7 +185,8 @@ impl Raft for PeerService {
         let snapshot = MachineSnapshot { meta, snapshot: received.data };
         // The installation runs in a task so that it finishes even if the connection breaks. It holds back appends meanwhile.
         let consensus = self.consensus.clone();
-        let taken = tokio::spawn(async move { consensus.install_snapshot(codec::vote(vote), snapshot).await });
+        let taken =
+            keelson_process::spawn(async move { consensus.install_snapshot(codec::vote(vote), snapshot).await });
         let vote = taken.await.map_err(stopped)?.map_err(stopped)?;
         Ok(Response::new(wire::SnapshotResponse { vote: Some(vote_to_wire(&vote)) }))
     }

@@ -89,7 +89,7 @@ impl SnapshotReceiver {
     pub fn new(machine: Arc<Machine>) -> Self {
         let receiver = Self { machine, incoming: Arc::default() };
         if let Ok(incoming) = receiver.incoming.clone().try_lock_owned() {
-            tokio::spawn(receiver.clone().recover_partial(incoming));
+            keelson_process::spawn(receiver.clone().recover_partial(incoming));
         }
         receiver
     }
@@ -145,7 +145,7 @@ impl SnapshotReceiver {
     pub async fn take(&self, ticket: u64, chunk: wire::SnapshotChunk) -> Result<Option<NextState>, Status> {
         let incoming = self.incoming.clone().lock_owned().await;
         // The write runs in a task so that it finishes even if the connection breaks: every counted record must be written.
-        tokio::spawn(Self::write_chunk(incoming, ticket, chunk)).await.map_err(stopped)?
+        keelson_process::spawn(Self::write_chunk(incoming, ticket, chunk)).await.map_err(stopped)?
     }
 
     /// Writes a chunk's records and the updated receipt in one batch. After the last chunk, verifies the checksum and
@@ -197,7 +197,7 @@ impl SnapshotReceiver {
     /// [`IDLE_TIMEOUT`].
     fn discard_when_idle(&self, ticket: u64) {
         let incoming = Arc::downgrade(&self.incoming);
-        tokio::spawn(async move {
+        keelson_process::spawn(async move {
             let mut seen = None;
             loop {
                 tokio::time::sleep(IDLE_TIMEOUT).await;

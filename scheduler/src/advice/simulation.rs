@@ -53,7 +53,7 @@ impl Simulation {
 
     pub fn apply(&mut self, change: Change) -> serde_json::Result<()> {
         fn typed<Object: DeserializeOwned>(object: Option<Value>) -> serde_json::Result<Option<Arc<Object>>> {
-            object.map(serde_json::from_value).transpose().map(|object| object.map(Arc::new))
+            object.map(keelson_client::codecs::from_value).transpose().map(|object| object.map(Arc::new))
         }
         let (kind, key, object) = match change {
             Change::Remove { kind, namespace, name } => (kind, ObjectKey::new(&namespace, &name), None),

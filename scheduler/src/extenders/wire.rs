@@ -86,7 +86,7 @@ async fn exchange(
 ) -> Result<(u16, Bytes), BoxError> {
     let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await?;
     // It ends with the sender, also where the caller stops waiting.
-    tokio::spawn(connection);
+    keelson_process::spawn(connection);
     let response = sender.send_request(request).await?;
     let code = response.status().as_u16();
     Ok((code, Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect().await?.to_bytes()))

@@ -81,7 +81,7 @@ impl Outcomes {
     /// Deletes the claim that an earlier attempt has created for the pod's extended resources, so that the next starts anew.
     pub(crate) fn delete_extended_claim(&self, pod: &PodInfo, claim: Arc<ResourceClaim>) {
         let (outcomes, pod, uid) = (self.clone(), pod.key.clone(), pod.uid().to_owned());
-        tokio::spawn(async move {
+        keelson_process::spawn(async move {
             let _slot = outcomes.slots.acquire().await;
             let (api, key) = (outcomes.client.namespaced::<ResourceClaim>(&pod.namespace), claim.key());
             let deleted = async {
@@ -103,7 +103,7 @@ impl Outcomes {
     /// Unless the claim has changed, which wakes its pod anyway.
     pub(crate) fn deallocate(&self, claim: Arc<ResourceClaim>) {
         let outcomes = self.clone();
-        tokio::spawn(async move {
+        keelson_process::spawn(async move {
             let _slot = outcomes.slots.acquire().await;
             let (key, metadata) = (claim.key(), json!({"resourceVersion": claim.resource_version()}));
             let patch =

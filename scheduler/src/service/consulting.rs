@@ -85,7 +85,7 @@ impl Scheduler {
     ) {
         self.line.is_asking = true;
         let news = self.turns.news.clone();
-        tokio::spawn(async move {
+        keelson_process::spawn(async move {
             // All other pods of extenders wait for this message.
             let response = keelson_process::supervision::caught("extender-call", asking).await.flatten();
             // A closed channel means that the process ends.

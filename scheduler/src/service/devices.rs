@@ -126,7 +126,7 @@ impl Scheduler {
         }
         self.allocating.insert(pod.uid().to_owned(), None);
         let (outcomes, news, pod) = (self.outcomes.clone(), self.turns.news.clone(), pod.clone());
-        tokio::spawn(async move {
+        keelson_process::spawn(async move {
             let writes = outcomes.write_claims(&pod, plan).await;
             // A closed channel means that the process ends.
             let _ = news.send(Message::Allocated { pod, attempts, writes });

@@ -23,8 +23,11 @@ const CLUSTERS_AT_ONCE: usize = 3;
 #[derive(Parser)]
 struct Options {
     /// An empty directory for the logs of tests that fail
-    #[arg(long)]
+    #[arg(long, default_value = ".", required_unless_present = "only_scenarios")]
     logs: PathBuf,
+    /// Runs nothing, and succeeds if the words need no unit tests to be built
+    #[arg(long)]
+    only_scenarios: bool,
     /// A stage that is over already, as NAME=SECONDS
     #[arg(long)]
     stage: Vec<String>,
@@ -36,7 +39,11 @@ struct Options {
 }
 
 pub fn main() -> ExitCode {
-    match run(&Options::parse()) {
+    let options = Options::parse();
+    if options.only_scenarios {
+        return ExitCode::from(u8::from(!Selection::of(&options.words).has_only_scenarios()));
+    }
+    match run(&options) {
         Ok(report) => {
             println!("{report}");
             if report.is_green() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
@@ -55,7 +62,8 @@ fn run(options: &Options) -> Result<Report> {
         report.stages.push((name.to_owned(), seconds.parse()?));
     }
     let (selection, nextest) = (Selection::of(&options.words), Nextest { cargo: &options.cargo });
-    let plan = Plan::new(&selection, &nextest.list()?)?;
+    let unit_tests = if selection.has_only_scenarios() { Vec::new() } else { nextest.list()? };
+    let plan = Plan::new(&selection, &unit_tests)?;
     if let Some(filter) = &plan.nextest {
         let outcomes = stage(&mut report, "Unit and component tests", || nextest.run(filter, &options.logs))?;
         report.outcomes.extend(outcomes);

@@ -29,6 +29,12 @@ impl<'a> Selection<'a> {
             names => Self::Named(names),
         }
     }
+
+    /// Whether each word is the whole name of a scenario, which selects nothing else.
+    pub fn has_only_scenarios(&self) -> bool {
+        let names = Vec::from_iter(scenarios::all().into_iter().chain(scenarios::long()).map(|it| it.name));
+        matches!(self, Self::Named(words) if words.iter().all(|word| names.contains(&word.as_str())))
+    }
 }
 
 #[derive(Debug)]
@@ -146,6 +152,16 @@ mod tests {
         assert_eq!(found.scenarios, [Job::Scenarios(vec!["up", "readme", "readme-trace", "purge"])]);
         assert!(plan("readme tutoriel").is_err_and(|error| error.to_string().contains("tutoriel")));
         Ok(())
+    }
+
+    #[test]
+    fn only_whole_names_of_scenarios_do_without_the_unit_tests() {
+        for (words, expected) in
+            [("readme slow-disk", true), ("readme scheduler", false), ("readm", false), ("", false)]
+        {
+            let words = Vec::from_iter(words.split_whitespace().map(str::to_owned));
+            assert_eq!(Selection::of(&words).has_only_scenarios(), expected, "{words:?}");
+        }
     }
 
     #[test]

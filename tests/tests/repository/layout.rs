@@ -83,7 +83,7 @@ fn the_crates_under_proto_are_layered() {
         ("keelson-objects", &["keelson-formats"]),
         ("keelson-standby", &["keelson-formats", "keelson-objects"]),
         ("keelson-tls", &[]),
-        ("keelson-process", &["keelson-files", "keelson-formats", "keelson-tls"]),
+        ("keelson-process", &["keelson-boxed", "keelson-files", "keelson-formats", "keelson-tls"]),
         // It is built for macOS and Windows too, which the other crates do not serve.
         ("keelson-cli", &["keelson-formats", "keelson-images", "keelson-objects", "keelson-standby", "keelson-tls"]),
         ("keelson-questions", &[]),
@@ -177,4 +177,14 @@ fn a_component_with_a_profile_of_its_own_is_stripped() {
     let is_of_component = |line: &&str| line.split(' ').next().is_some_and(|name| COMPONENTS.contains(&name));
     let unstripped = profiles.lines().filter(is_of_component).filter(|line| !line.contains("strip = true"));
     assert_eq!(unstripped.collect::<Vec<_>>(), [""; 0]);
+}
+
+/// One that is missing would be optimized as a dependency is, in each build for the tests.
+#[test]
+fn each_crate_has_a_level_of_optimization_for_the_tests() {
+    let manifest = std::fs::read_to_string(top().join("Cargo.toml")).expect("the workspace has a manifest");
+    let (for_tests, _) = manifest.split_once("[profile.release]").expect("it has that profile");
+    for package in manifests().keys() {
+        assert!(for_tests.contains(&format!("\n{package} = {{ opt-level")), "add {package} to [profile.dev.package]");
+    }
 }

@@ -1,6 +1,7 @@
 //! Checks of the repository itself: its layout, its public API, its words, its test sandbox, and that its documentation is current.
 
 mod anchors;
+mod building;
 mod commands;
 mod layout;
 mod links;

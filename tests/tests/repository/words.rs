@@ -33,7 +33,7 @@ const RELEASED: [(&str, &str); 13] = [
     ("patience", "apiserver/handlers/src/aggregation"),
     ("patience", "apiserver/listeners/src/grpc/relay.rs"),
     ("patience", "tests/chaos"),
-    ("refusal", "nodeagent/src/pods"),
+    ("refusal", "nodeagent/pods/src"),
 ];
 
 /// In lower case: `open_port` and `OpenPort` both have `open` and `port`.
@@ -67,7 +67,9 @@ fn the_sources_have_no_private_words() {
         let text = std::fs::read_to_string(top().join(file)).expect("a source is UTF-8");
         // Its path counts as line 0. A re-export keeps a released name.
         let lines = [file.as_str()].into_iter().chain(text.lines()).enumerate();
-        for (number, line) in lines.filter(|(_, line)| !(line.starts_with("pub use ") && line.contains(" as "))) {
+        for (number, line) in
+            lines.filter(|(_, line)| !(line.trim_start().starts_with("pub use ") && line.contains(" as ")))
+        {
             // Most lines have none, and this is quicker than taking them apart.
             let lower = line.to_lowercase();
             if PRIVATE.iter().any(|(stem, _)| lower.contains(stem)) {

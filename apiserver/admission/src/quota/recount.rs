@@ -176,7 +176,7 @@ async fn count(
     cluster.cache().reached(newest).await?;
     let objects: Vec<_> = kinds.into_iter().map(|kind| (cluster.cache().snapshot(&kind), kind)).collect();
     let (own, shared) = (namespace.to_owned(), cluster.clone());
-    let counted = tokio::task::spawn_blocking(move || {
+    let counted = keelson_process::spawn_blocking(move || {
         let count =
             |quota: Arc<Entry>| Some((recounted(&shared, &quota.value().ok()?, &own, &objects, &elsewhere)?, quota));
         quotas.into_iter().filter_map(count).collect::<Vec<_>>()

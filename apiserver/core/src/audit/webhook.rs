@@ -110,6 +110,7 @@ impl Webhook {
         waiting.bytes -= bytes;
     }
 
+    #[keelson_process::boxed]
     async fn post(&self, list: Vec<u8>, events: usize, timeout: Duration) -> bool {
         let posted = self.client.post(list.into(), timeout).await;
         posted.inspect_err(|error| self.losses.add(events, error)).is_ok()

@@ -99,7 +99,7 @@ impl Passwords {
         }
         let (_queued, verifying) = turn.map_err(|_| Failure::temporary("too many passwords are being verified"))?;
         let (account, digest, password) = (account.clone(), hmac::sign(&self.key, password), password.to_vec());
-        let verified = tokio::task::spawn_blocking(move || {
+        let verified = keelson_process::spawn_blocking(move || {
             // The thread holds the lock, because it keeps running if the client disconnects.
             let _verifying = verifying;
             let started = Instant::now();

@@ -86,6 +86,7 @@ impl Revocations {
     }
 
     /// Reads the list from the store if it has changed, and notifies the open connections.
+    #[keelson_process::boxed]
     async fn reload(&self, store: &Store) -> Result<(), storage::Error> {
         let _reading = self.reading.lock().await;
         let request = RangeRequest { key: STORE_KEY.into(), ..RangeRequest::default() };

@@ -40,6 +40,7 @@ impl TokenWebhook {
     }
 
     /// Returns the webhook's result for a token, from the cache if possible. Concurrent requests share one call.
+    #[keelson_process::boxed]
     pub async fn authenticate(&self, token: &str, audiences: &[String]) -> Result<Reviewed, Failure> {
         let spec = json!({ "token": token, "audiences": audiences });
         let body = json!({ "apiVersion": self.api_version, "kind": "TokenReview", "metadata": {}, "spec": spec });

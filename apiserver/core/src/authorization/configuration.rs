@@ -245,7 +245,7 @@ pub(super) async fn follow(source: &mut Source, chain: &Weak<ArcSwap<Vec<Mode>>>
     loop {
         keelson_process::next_poll(POLL_INTERVAL).await;
         let in_force = source.clone();
-        let Ok(reloaded) = tokio::task::spawn_blocking(move || in_force.reload()).await else { continue };
+        let Ok(reloaded) = keelson_process::spawn_blocking(move || in_force.reload()).await else { continue };
         let Some(chain) = chain.upgrade() else { return };
         let problem = reloaded.as_ref().err().map(ToString::to_string).unwrap_or_default();
         if !problem.is_empty() && problem != reported {

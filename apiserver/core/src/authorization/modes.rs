@@ -50,7 +50,7 @@ impl Modes {
         let chain = Arc::new(ArcSwap::from_pointee(config.chain));
         if let Some(source) = config.source {
             let (mut source, chain) = (source, Arc::downgrade(&chain));
-            tokio::spawn(async move {
+            keelson_process::spawn(async move {
                 keelson_process::supervised!("authorization-config", configuration::follow(&mut source, &chain)).await
             });
         }

@@ -40,6 +40,7 @@ fn shown(entry: &Arc<Entry>) -> Arc<Entry> {
     entry.converted().unwrap_or(entry).clone()
 }
 
+#[keelson_process::boxed]
 async fn convert(kind: &Kind, converter: &dyn Converter, mut rest: &[Arc<Entry>]) -> Result<(), StatusError> {
     while let Some(first) = rest.iter().find_map(|entry| entry.foreign.as_ref().filter(|_| entry.converted().is_none()))
     {

@@ -40,7 +40,8 @@ enum WatchEnd {
 }
 
 /// Keeps the watch cache in sync with the store, under supervision. Calls `ready` after the first complete list.
-pub(super) async fn run(cache: Arc<Cache>, store: Store, check: HealthCheck, ready: impl FnOnce()) {
+#[keelson_process::boxed]
+pub(super) async fn run(cache: Arc<Cache>, store: Store, check: HealthCheck, ready: Box<dyn FnOnce() + Send>) {
     let mut ready = Some(ready);
     keelson_process::supervised!("watch-cache", feed(&cache, &store, &check, &mut ready)).await
 }
@@ -178,6 +179,7 @@ async fn watch(cache: &Cache, store: &Store, check: &HealthCheck, after: i64) ->
 pub(super) type WatchCall = (mpsc::Sender<WatchRequest>, Streaming<WatchResponse>);
 
 /// Opens a watch on all API objects in the store, from `start_revision`.
+#[keelson_process::boxed]
 pub(super) async fn open(channel: Channel, start_revision: i64) -> Result<WatchCall, Error> {
     let (requests, stream) = mpsc::channel(2);
     let create = WatchCreateRequest {

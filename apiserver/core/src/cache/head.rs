@@ -119,7 +119,7 @@ impl Relay {
     fn start(mut source: watch::Receiver<u64>, others: watch::Sender<u64>) -> Relay {
         let groups = Arc::new(Groups { source: source.clone(), listeners: Listeners::new(), each: Mutex::default() });
         let followed = groups.clone();
-        let task = tokio::spawn(async move {
+        let task = keelson_process::spawn(async move {
             keelson_process::supervised!("watch-relay", Relay::run(&mut source, &followed, &others)).await
         });
         Relay::Task { groups, task: task.abort_handle() }

@@ -91,6 +91,7 @@ enum State {
 }
 
 impl Cache {
+    #[keelson_process::boxed]
     pub async fn list(
         &self,
         store: &Store,
@@ -189,6 +190,7 @@ impl Cache {
     }
 
     /// The state at an exact revision: the present one, a kept one, or the store's history.
+    #[keelson_process::boxed]
     async fn exact(&self, store: &Store, kind: &Arc<Kind>, revision: i64) -> Result<Arc<Snapshot>, Error> {
         // A token expires with the store's history, whichever server is asked and whatever that still holds.
         if revision < self.compacted.load(Ordering::Relaxed) {
@@ -231,6 +233,7 @@ fn state(options: &Options, token: Option<&Token>) -> Result<State, StatusError>
     }
 }
 
+#[keelson_process::boxed]
 async fn historic(store: &Store, kind: &Kind, revision: i64) -> Result<Snapshot, Error> {
     let mut snapshot = Snapshot { revision, ..Snapshot::default() };
     pages::read(store, &kind.storage_prefix, revision, |pair| {

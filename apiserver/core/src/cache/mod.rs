@@ -119,8 +119,8 @@ impl Cache {
         failed: impl FnOnce(String) + Send + 'static,
     ) -> Arc<Cache> {
         let cache = Cache::new(registry, store, metrics);
-        let feed = tokio::spawn(feed::run(cache.clone(), store.clone(), store_check, ready));
-        tokio::spawn(async move {
+        let feed = keelson_process::spawn(feed::run(cache.clone(), store.clone(), store_check, Box::new(ready)));
+        keelson_process::spawn(async move {
             if let Err(error) = feed.await {
                 failed(format!("the watch cache failed: {error}"));
             }

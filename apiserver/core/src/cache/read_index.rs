@@ -34,7 +34,7 @@ impl ReadIndex {
         let readers = PerThread::new(move || {
             let (readers, mut waiting) = mpsc::channel(WAITING);
             let (store, revision) = (store.clone(), revision.clone());
-            tokio::spawn(async move {
+            keelson_process::spawn(async move {
                 keelson_process::supervised!("read-index", serve(&mut waiting, &store, &revision)).await
             });
             Readers(readers)
@@ -59,7 +59,7 @@ async fn serve(waiting: &mut mpsc::Receiver<Reader>, store: &Store, revision: &w
         match store.read_index().await {
             Ok(index) if *revision.borrow() >= index => respond(readers, &Ok(())),
             // The cache lags: let these wait aside, and take the next ones along meanwhile.
-            Ok(index) => drop(tokio::spawn(wait(readers, index, revision.clone()))),
+            Ok(index) => drop(keelson_process::spawn(wait(readers, index, revision.clone()))),
             Err(error) => respond(readers, &Err(error)),
         }
     }

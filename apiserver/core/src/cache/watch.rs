@@ -183,6 +183,7 @@ fn watch_lifetime(options: &Options) -> Duration {
 impl Cache {
     /// Opens a watch. A resourceVersion that is too old is not an `Err`: as upstream, the stream reports it in an ERROR
     /// event.
+    #[keelson_process::boxed]
     pub async fn watch(
         self: &Arc<Cache>,
         store: &Store,

@@ -27,12 +27,14 @@ pub struct Caller {
 
 impl Caller {
     /// Asks all authorizers, webhooks included.
+    #[keelson_process::boxed]
     pub async fn may(&self, access: RequestInfo<'_>) -> bool {
         self.require(access).await.is_ok()
     }
 
     /// # Errors
     /// The 403 that the request itself would get.
+    #[keelson_process::boxed]
     pub async fn require(&self, access: RequestInfo<'_>) -> Result<(), StatusError> {
         let namespace = namespace_of(access.verb, (access.group, access.resource), access.namespace, &access.name);
         let info = RequestInfo { namespace, ..access.clone() };
@@ -63,6 +65,7 @@ impl Caller {
     ///
     /// # Errors
     /// 403 whether or not the object exists, and only then 404.
+    #[keelson_process::boxed]
     pub async fn get(&self, kind: &Kind, namespace: &str, name: &str) -> Result<Arc<Entry>, StatusError> {
         let namespace = if kind.namespaced() { namespace } else { "" };
         // The cache's keys are `<namespace>/<name>`: a slash in a name must not reach into a namespace.

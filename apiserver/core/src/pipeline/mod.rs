@@ -78,6 +78,7 @@ impl Pipeline {
     }
 
     /// One request of a known user, from authorization to the response.
+    #[keelson_process::boxed]
     pub async fn handle(self: &Arc<Pipeline>, request: Request) -> Result<Reply, StatusError> {
         let since = Instant::now();
         let response = self.try_handle(&request).await;

@@ -36,6 +36,7 @@ impl Pipeline {
         }
     }
 
+    #[keelson_process::boxed]
     pub(super) async fn list(&self, request: &Request) -> Result<Reply, StatusError> {
         validate_versions(&request.options, false)?;
         Ok(Reply { code: 200, content: Content::List(self.listing(request).await?), warnings: Vec::new() })
@@ -55,6 +56,7 @@ impl Pipeline {
         Ok(listing)
     }
 
+    #[keelson_process::boxed]
     pub(super) async fn watch(self: &Arc<Pipeline>, request: &Request) -> Result<Reply, StatusError> {
         let options = &request.options;
         validate_versions(options, true)?;
@@ -71,6 +73,7 @@ impl Pipeline {
 
     /// An earlier namespace of the same name may have been another tenant's, so rights in this one do not reach back to it. The
     /// error makes a client list again.
+    #[keelson_process::boxed]
     async fn require_same_namespace(&self, request: &Request, revision: i64) -> Result<(), StatusError> {
         let Some(namespaces) = self.registry.served_resource("", "namespaces") else { return Ok(()) };
         if self.cache.get(&namespaces, "", &request.namespace).is_none_or(|it| it.revision() <= revision) {

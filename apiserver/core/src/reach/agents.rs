@@ -22,6 +22,7 @@ pub async fn agent(cluster: &Cluster, node: &str) -> Result<NodeClient<Channel>,
     channel(cluster, node).await.map(NodeClient::new)
 }
 
+#[keelson_process::boxed]
 pub async fn channel(cluster: &Cluster, node: &str) -> Result<Channel, StatusError> {
     let Some(files) = &cluster.settings().node_client else {
         return Err(StatusError::internal(

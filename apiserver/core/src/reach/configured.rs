@@ -77,6 +77,7 @@ impl ConfiguredWebhook {
     ///
     /// # Errors
     /// Why there is no response, in the words of upstream's client.
+    #[keelson_process::boxed]
     pub async fn post(&self, json: Bytes, timeout: Duration) -> Result<Bytes, String> {
         let deadline = tokio::time::Instant::now() + timeout;
         let (mut pause, mut attempts) = (self.first_pause, 0);

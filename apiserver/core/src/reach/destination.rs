@@ -28,6 +28,7 @@ impl Destination {
     ///
     /// # Errors
     /// In upstream's words, where there is none.
+    #[keelson_process::boxed]
     pub async fn of_service(
         cluster: &Cluster,
         namespace: &str,

@@ -32,6 +32,7 @@ pub fn agent_client(cluster: &Cluster, node: &str, host: &str) -> Result<Client,
     client(cluster, host, shares_ca.then(|| format!("{}{node}", User::NODE)).as_deref())
 }
 
+#[keelson_process::boxed]
 pub async fn get_from_server(cluster: &Cluster, server: SocketAddr, path: &str) -> Result<Incoming, BoxError> {
     let host = server.ip().to_string();
     get(client(cluster, &host, Some(SERVER.0))?, Destination::Host { host, port: server.port() }, path).await

@@ -51,6 +51,7 @@ impl Webhook {
     ///
     /// # Errors
     /// Why there is none, in the words of upstream's client.
+    #[keelson_process::boxed]
     pub async fn post(
         &self,
         cluster: &Cluster,
@@ -97,6 +98,7 @@ impl Webhook {
 }
 
 /// Its code and its body.
+#[keelson_process::boxed]
 pub(super) async fn receive(response: Response<Incoming>) -> Result<(u16, Bytes), String> {
     let code = response.status().as_u16();
     match Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect().await {

@@ -49,6 +49,7 @@ pub struct Report {
     notes: Vec<String>,
 }
 
+#[keelson_process::boxed]
 pub async fn plan(caller: Caller, explain: &Explain, runtime: &Handle, body: Bytes) -> Result<Report, StatusError> {
     /// The scheduler keeps one simulation.
     static TURNS: Turns = Turns::new(1);

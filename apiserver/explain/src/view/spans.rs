@@ -207,6 +207,6 @@ async fn of_this_machine(explain: &Explain, trace: &str) -> Result<Vec<SpanRecor
     static READERS: Semaphore = Semaphore::const_new(1);
     let (Some(directory), trace) = (explain.traces.clone(), trace.to_owned()) else { return Ok(Vec::new()) };
     let permit = READERS.acquire().await.map_err(StatusError::internal)?;
-    let reading = tokio::task::spawn_blocking(move || (read_spans(&directory, &trace), permit).0);
+    let reading = keelson_process::spawn_blocking(move || (read_spans(&directory, &trace), permit).0);
     reading.await.map_err(StatusError::internal)?.map_err(StatusError::internal)
 }

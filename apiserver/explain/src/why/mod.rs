@@ -63,6 +63,7 @@ pub struct Report {
     notes: Vec<String>,
 }
 
+#[keelson_process::boxed]
 pub async fn why(
     caller: Caller,
     explain: &Explain,

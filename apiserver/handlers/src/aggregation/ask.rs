@@ -72,6 +72,7 @@ impl Question {
     }
 
     /// The beginning of a good response. Any other is an error.
+    #[keelson_process::boxed]
     pub(super) async fn open(&self, cluster: &Cluster, remote: &Remote) -> Result<Response<Incoming>, StatusError> {
         let response = self.send(cluster, remote).await.map_err(unreached)?;
         if response.status().is_success() {
@@ -86,11 +87,13 @@ impl Question {
     }
 
     /// Code and body of a good response.
+    #[keelson_process::boxed]
     pub async fn ask(&self, cluster: &Cluster, remote: &Remote) -> Result<(u16, Bytes), StatusError> {
         self.whole(self.open(cluster, remote).await?).await
     }
 
     /// The same, parsed.
+    #[keelson_process::boxed]
     pub async fn read(&self, cluster: &Cluster, remote: &Remote) -> Result<Value, StatusError> {
         serde_json::from_slice(&self.ask(cluster, remote).await?.1).map_err(unreached)
     }

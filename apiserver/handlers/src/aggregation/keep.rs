@@ -35,6 +35,7 @@ static OUTAGES: Counters = Counters::new(
 );
 
 /// Runs until the future is dropped.
+#[keelson_process::boxed]
 pub async fn keep(cluster: &Cluster) {
     tokio::join!(keep_others(cluster), keep_own(cluster));
 }

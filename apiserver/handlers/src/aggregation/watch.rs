@@ -21,6 +21,7 @@ const MAX_EVENT_BYTES: usize = 16 << 20;
 
 /// WatchEvents about what `list` asks for, after a resourceVersion. Without one the present state comes first, and a bookmark ends it
 /// (KEP-3157); that is made of a list here, since few extension servers can send it.
+#[keelson_process::boxed]
 pub async fn watch(
     cluster: &Cluster,
     remote: &Remote,

@@ -82,7 +82,9 @@ impl Agents {
         let mut slots = self.0.lock();
         if slots.is_empty() {
             let agents = self.clone();
-            tokio::spawn(async move { keelson_process::supervised!("idle-agents", agents.forget_idle()).await });
+            keelson_process::spawn(
+                async move { keelson_process::supervised!("idle-agents", agents.forget_idle()).await },
+            );
         }
         slots.entry(node.to_owned()).or_default().clone()
     }

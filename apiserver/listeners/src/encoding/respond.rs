@@ -99,7 +99,7 @@ async fn converted_list(listing: Listing, form: Form) -> Result<Bytes, StatusErr
     }
     let permit = CONVERSIONS.acquire().await.map_err(StatusError::internal)?;
     // The permit goes along, since the conversion goes on if the client leaves.
-    let converted = tokio::task::spawn_blocking(move || (convert(), permit).0);
+    let converted = keelson_process::spawn_blocking(move || (convert(), permit).0);
     converted.await.map_err(StatusError::internal)?
 }
 

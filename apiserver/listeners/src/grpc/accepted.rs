@@ -40,7 +40,7 @@ impl Accepted {
         addresses.remote_addr.iter_mut().for_each(|address| address.set_ip(address.ip().to_canonical()));
         let peer = Peer { addresses, certificate: credentials::certificate_of(session) };
         let (socket, certificate) = (SockRef::from(socket).try_clone()?, peer.certificate.clone());
-        let closer = tokio::spawn(async move {
+        let closer = keelson_process::spawn(async move {
             let Some(certificate) = certificate else { return };
             pipeline.authenticator.revocations.until_invalid(&certificate).await;
             // It fails only if the client has closed it already.

@@ -74,7 +74,7 @@ async fn bind_and_spawn(
     let bound = listener.local_addr().map_err(|error| Error::Bind(address, error))?;
     let (listener, config) = (Arc::new(listener), Arc::new(config));
     let endpoints = endpoints::Service::server(gate.pipeline.clone(), shutdown.clone());
-    tokio::spawn(async move {
+    keelson_process::spawn(async move {
         let incoming = || secured(listener.clone(), config.clone(), gate.pipeline.clone());
         let serving = || serve_connections(incoming(), gate.clone(), endpoints.clone(), &shutdown);
         if let Err(error) = supervised!("grpc-listener", serving()).await {

@@ -108,7 +108,7 @@ async fn table(
     form: Form,
     warnings: &[String],
 ) -> Result<Response, StatusError> {
-    let rendered = tokio::task::spawn_blocking(move || {
+    let rendered = keelson_process::spawn_blocking(move || {
         let meta = tables::Meta { resource_version: listing.revision.to_string(), ..tables::Meta::default() };
         let render =
             |objects: &[Value]| tables::render(&listing.kind, objects, form.include, &meta, version, true, now);

@@ -26,7 +26,7 @@ pub(super) async fn page(cluster: &Cluster) -> Result<String, BoxError> {
     let turn = TURNS.acquire().await?;
     let pods = cluster.snapshot("", "pods").ok_or("pods are not served")?;
     let write = move || (write(pods.in_namespace("").filter_map(|pod| pod.value().ok())), turn).0;
-    Ok(tokio::task::spawn_blocking(write).await?)
+    Ok(keelson_process::spawn_blocking(write).await?)
 }
 
 fn write(pods: impl Iterator<Item = Value>) -> String {

@@ -8,7 +8,7 @@ use http::{StatusCode, header};
 use keelson_objects::openapi::{
     Custom, Document, Documents, Foreign, Served, Subresource, V2_PROTOBUF, V2_PROTOBUF_RESPONSE,
 };
-use tokio::task::spawn_blocking;
+use keelson_process::spawn_blocking;
 
 use crate::messages::message;
 use crate::messages::message::{Body, Build, Head, Response};

@@ -99,6 +99,7 @@ fn annotations<const N: usize>(all: [(&str, Value); N]) -> Value {
     if set.is_empty() { Value::Null } else { set.into() }
 }
 
+#[keelson_process::boxed]
 async fn sync(
     pipeline: &Arc<Pipeline>,
     own: SocketAddr,
@@ -168,11 +169,13 @@ fn own_request(pipeline: &Pipeline, verb: Verb, collection: Collection, name: &s
     Ok(Request::own(verb, &kind, namespace, name))
 }
 
+#[keelson_process::boxed]
 async fn remove_lease(pipeline: &Arc<Pipeline>, server: SocketAddr) -> Result<(), StatusError> {
     let request = own_request(pipeline, Verb::Delete, LEASES, &lease_name(server))?;
     pipeline.cluster().remove(&request).await
 }
 
+#[keelson_process::boxed]
 async fn publish(
     pipeline: &Arc<Pipeline>,
     mut servers: Vec<SocketAddr>,

@@ -42,7 +42,7 @@ pub fn serve(
     let listener = Listener::bind(address, tls, Gate::plain(pipeline), process, workers)?;
     let ((handle, server), shutdown) = (listener.start()?, listener.shutdown);
     // A replacement would not obey the caller's handle, so a failure ends the process.
-    tokio::spawn(async move {
+    keelson_process::spawn(async move {
         if let Err(error) = server.await.map_err(std::io::Error::other).flatten() {
             shutdown.fail(format!("the REST listener failed: {error}"));
         }
@@ -123,6 +123,6 @@ impl Listener {
             })
         };
         let server = builder.listen("rest", self.socket.try_clone()?, of_worker)?.run();
-        Ok((server.handle(), tokio::spawn(server)))
+        Ok((server.handle(), keelson_process::spawn(server)))
     }
 }

@@ -45,7 +45,7 @@ async fn sync(cluster: &Cluster) -> Result<(), StatusError> {
     cluster.caught_up().await?;
     let Some(services) = cluster.snapshot("", "services") else { return Ok(()) };
     // there may be many, and requests are not to wait for them
-    let read = tokio::task::spawn_blocking(move || (holders(&services), address_claims(&addresses))).await;
+    let read = keelson_process::spawn_blocking(move || (holders(&services), address_claims(&addresses))).await;
     let ((with_addresses, with_ports), addresses) = read.map_err(StatusError::internal)?;
     let ranges = crate::kinds::service::addresses::ranges(cluster, |_| true).collect();
     put_right(cluster, &Addresses(ranges), &with_addresses, &addresses).await?;

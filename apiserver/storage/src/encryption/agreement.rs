@@ -39,6 +39,7 @@ impl Store {
 
     /// As it is stored.
     #[doc(hidden)]
+    #[keelson_process::boxed]
     pub async fn last_written_secret(&self) -> Result<Option<KeyValue>, Error> {
         let request = RangeRequest {
             key: SECRETS.into(),
@@ -56,6 +57,7 @@ impl Store {
 
     /// Whether the store has members on several machines.
     #[doc(hidden)]
+    #[keelson_process::boxed]
     pub async fn is_distributed(&self) -> Result<bool, Error> {
         let mut client = ClusterClient::new(self.endpoints.connect().await?.channel);
         let listed =

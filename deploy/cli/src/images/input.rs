@@ -8,7 +8,6 @@ use std::process::{Command, Stdio};
 
 use flate2::bufread::MultiGzDecoder;
 use keelson_images::MAX_IMAGE_BYTES;
-use ruzstd::decoding::StreamingDecoder;
 
 use crate::error::{Error, Result};
 
@@ -90,20 +89,13 @@ pub fn write_tar(archive: &Path, output: &mut dyn Write) -> io::Result<()> {
 
 fn decompress(file: File, output: &mut dyn Write) -> io::Result<()> {
     let mut input = BufReader::new(file);
-    loop {
-        match *input.fill_buf()? {
-            [0x1f, 0x8b, ..] => return io::copy(&mut MultiGzDecoder::new(input), output).map(drop),
-            [0x28, 0xb5, 0x2f, 0xfd, ..] => {
-                io::copy(&mut StreamingDecoder::new(&mut input).map_err(io::Error::other)?, output)?
-            }
-            // A frame of zstd that is to be skipped, with its length (RFC 8878, 3.1.2).
-            [0x50..=0x5f, 0x2a, 0x4d, 0x18, a, b, c, d, ..] => {
-                io::copy(&mut (&mut input).take(8 + u64::from(u32::from_le_bytes([a, b, c, d]))), &mut io::sink())?
-            }
-            _ => return io::copy(&mut input, output).map(drop),
-        };
-        // Empties the buffer, so that the next frame's beginning is seen whole.
-        let offset = io::Seek::stream_position(&mut input)?;
-        io::Seek::seek(&mut input, io::SeekFrom::Start(offset))?;
+    match *input.fill_buf()? {
+        [0x1f, 0x8b, ..] => io::copy(&mut MultiGzDecoder::new(input), output),
+        // pzstd begins with a skippable frame (RFC 8878, 3.1.2).
+        [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => {
+            io::copy(&mut zstd::Decoder::with_buffer(input)?, output)
+        }
+        _ => io::copy(&mut input, output),
     }
+    .map(drop)
 }

@@ -25,7 +25,7 @@ async fn on_disk<T: Send + 'static>(
     path: PathBuf,
     work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
 ) -> Result<T> {
-    let worked = tokio::task::spawn_blocking(move || work(&path).map_err(|error| Error::file(verb, &path, error)));
+    let worked = keelson_process::spawn_blocking(move || work(&path).map_err(|error| Error::file(verb, &path, error)));
     worked.await.map_err(|error| Error::tried(verb, error))?
 }
 

@@ -60,7 +60,7 @@ async fn supervise(layout: Layout) -> Result<()> {
     // Only now: who finds the record sends signals.
     Record::of_this_process().save(&layout, NAME)?;
     limit_open_files();
-    tokio::spawn(show_liveness(layout.clone()));
+    keelson_process::spawn(show_liveness(layout.clone()));
     incarnation::inquire_before_start(&layout, &Cluster::demand(&layout)?).await;
     let mut running_chores: Option<tokio::task::JoinHandle<()>> = None;
     loop {
@@ -77,17 +77,17 @@ async fn supervise(layout: Layout) -> Result<()> {
             return stop(&layout, &cluster, &facts).await;
         }
         if !cluster.is_trial {
-            running_chores.get_or_insert_with(|| tokio::spawn(chores(layout.clone(), cluster.clone())));
+            running_chores.get_or_insert_with(|| keelson_process::spawn(chores(layout.clone(), cluster.clone())));
         }
         end_unplanned(&layout, &cluster, &facts).await;
         let (stage, stages) = watch::channel(None::<Stage>);
         let tasks: Vec<_> = plan::processes(&cluster, &layout, &facts)
             .into_iter()
-            .map(|spec| (spec.stage, tokio::spawn(restarts::keep(layout.clone(), spec, stages.clone()))))
+            .map(|spec| (spec.stage, keelson_process::spawn(restarts::keep(layout.clone(), spec, stages.clone()))))
             .collect();
         let own = (layout.clone(), cluster.clone(), facts.clone());
         let listener = move || listener::serve(own.0.clone(), own.1.clone(), own.2.clone());
-        let listener = tokio::spawn(async move { supervised!("join-listener", listener()).await });
+        let listener = keelson_process::spawn(async move { supervised!("join-listener", listener()).await });
         let has_pods = !cluster.is_trial && !cluster.is_witness;
         let stop = tokio::select! {
             _ = terminate.recv() => true,

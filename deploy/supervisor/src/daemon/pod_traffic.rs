@@ -59,7 +59,7 @@ async fn repair(cluster: &Cluster, found: watch::Sender<String>) {
 /// On another thread, since the commands of firewalls may take seconds.
 async fn aside(cluster: &Cluster, open: fn(&Cluster) -> Vec<String>) -> Vec<String> {
     let cluster = cluster.clone();
-    tokio::task::spawn_blocking(move || open(&cluster)).await.unwrap_or_default()
+    keelson_process::spawn_blocking(move || open(&cluster)).await.unwrap_or_default()
 }
 
 fn open_nftables(cluster: &Cluster) -> Vec<String> {

@@ -47,12 +47,12 @@ async fn replaced(layout: &Layout, spec: &ProcessSpec) {
 async fn start(layout: &Layout, spec: &ProcessSpec, restarts: u32, sockets: Option<&SocketStore>) -> Result<Child> {
     if spec.is("containerd") || spec.is("nodeagent") {
         let (layout, node) = (layout.clone(), spec.owner().to_owned());
-        let repaired = tokio::task::spawn_blocking(move || runtime::repair(&layout, &node)).await;
+        let repaired = keelson_process::spawn_blocking(move || runtime::repair(&layout, &node)).await;
         repaired.map_err(|error| Error::tried("check containerd's databases", error))??;
     }
     if spec.is("nodeagent") {
         let (layout, node) = (layout.clone(), spec.owner().to_owned());
-        let _ = tokio::task::spawn_blocking(move || images::load_directory(&layout, &node)).await;
+        let _ = keelson_process::spawn_blocking(move || images::load_directory(&layout, &node)).await;
     }
     Child::start(layout, spec, restarts, sockets)
 }

@@ -139,7 +139,7 @@ async fn follow_address(layout: &Layout, cluster: &Cluster) {
             machine::choose_address(&own, &before).map(|first| (first, machine::choose_second_address(&before)))
         };
         // A machine that is off every network waits for the next one.
-        if let Ok(Ok((address, second))) = tokio::task::spawn_blocking(choose).await
+        if let Ok(Ok((address, second))) = keelson_process::spawn_blocking(choose).await
             && !address.is_loopback()
             && (Some(address) != cluster.address || second.is_some() && second != cluster.second_address)
         {

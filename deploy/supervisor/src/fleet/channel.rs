@@ -98,7 +98,7 @@ fn relay(
 ) -> io::Result<()> {
     let permit = CALLS.try_acquire().map_err(io::Error::other)?;
     let (mut stream, mut child) = connect_locally(layout, action)?;
-    tokio::spawn(async move {
+    keelson_process::spawn(async move {
         let ended = async {
             let _ = child.wait().await;
             tokio::time::sleep(LINGER).await;

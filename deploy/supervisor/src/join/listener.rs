@@ -66,7 +66,7 @@ pub async fn serve(layout: Layout, cluster: Cluster, facts: plan::Facts) {
         };
         let Ok(socket) = permits.clone().acquire_owned().await else { return };
         let shared = shared.clone();
-        tokio::spawn(async move {
+        keelson_process::spawn(async move {
             match timeout(TIMEOUT, converse(stream, &shared)).await {
                 Ok(Ok(())) => {}
                 Ok(Err(error)) => tracing::info!(%peer, %error, "a machine went away"),

@@ -135,7 +135,7 @@ pub(super) fn remove_namespace(file: &Path) -> Result<()> {
 pub(super) fn connect() -> Result<Handle> {
     let (connection, handle, _) =
         rtnetlink::new_connection().map_err(|error| Error::tried("open a netlink socket", error))?;
-    tokio::spawn(connection);
+    keelson_process::spawn(connection);
     Ok(handle)
 }
 
@@ -310,8 +310,9 @@ where
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         runtime.map_err(|error| Error::tried("start a runtime", error))?.block_on(work())
     };
-    let thread =
-        tokio::task::spawn_blocking(|| std::thread::spawn(enter_and_run).join().expect("the thread does not panic"));
+    let thread = keelson_process::spawn_blocking(|| {
+        std::thread::spawn(enter_and_run).join().expect("the thread does not panic")
+    });
     thread.await.expect("the task is not cancelled")
 }
 

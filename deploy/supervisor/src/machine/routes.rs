@@ -20,7 +20,7 @@ pub fn routes() -> Result<Vec<Route>> {
     let dump = || -> std::io::Result<Vec<RouteMessage>> {
         tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
             let (connection, handle, _) = rtnetlink::new_connection()?;
-            tokio::spawn(connection);
+            keelson_process::spawn(connection);
             list(&handle).await.map_err(std::io::Error::other)
         })
     };

@@ -41,7 +41,7 @@ async fn check(layout: &Layout, cluster: &Cluster, node: &str, compared: &mut Ve
     let root = containerd::root(layout, node);
     if !aside::directories(&root).is_empty() {
         let (layout, node) = (layout.clone(), node.to_owned());
-        let tidied = tokio::task::spawn_blocking(move || tidy(&layout, &node)).await;
+        let tidied = keelson_process::spawn_blocking(move || tidy(&layout, &node)).await;
         tidied.map_err(|error| Error::tried("remove what a reset has set aside", error))??;
     }
     let is_in_use = databases::has_database(&root, containerd::OVERLAYFS);

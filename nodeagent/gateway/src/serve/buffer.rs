@@ -91,7 +91,7 @@ impl Buffers {
             Some(file) => file,
             None => {
                 let directory = self.directory.clone();
-                file.insert(tokio::task::spawn_blocking(|| tempfile::tempfile_in(directory)).await??.into())
+                file.insert(keelson_process::spawn_blocking(|| tempfile::tempfile_in(directory)).await??.into())
             }
         };
         file.write_all(bytes).await

@@ -67,7 +67,7 @@ impl Drop for Lingering {
         if let Some(body) = self.body.take().filter(|body| is_sending && !body.is_http2)
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
         {
-            runtime.spawn(async move { timeout(MAX_LINGER_TIME, discard(body)).await });
+            keelson_process::spawn_on(&runtime, async move { timeout(MAX_LINGER_TIME, discard(body)).await });
         }
     }
 }

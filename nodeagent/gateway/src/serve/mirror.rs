@@ -30,7 +30,7 @@ pub fn start(mirrors: &[Mirror], rule: &Rule, request: &Parts, body: &Lingering,
         let mut copy = Request::new(Upload::new(Source::Copy(Box::new(copied)), None));
         (*copy.method_mut(), *copy.uri_mut()) = (request.method.clone(), request.uri.clone());
         copy.headers_mut().clone_from(&request.headers);
-        tokio::spawn(async move {
+        keelson_process::spawn(async move {
             if !matches!(timeout(MAX_MIRROR_TIME, send(copy, &backend, &server)).await, Ok(Some(()))) {
                 server.observer.dropped("mirror");
             }

@@ -305,7 +305,9 @@ impl Observer {
         if let (false, Ok(runtime)) = (log.has_writer, tokio::runtime::Handle::try_current()) {
             log.has_writer = true;
             let observer = self.clone();
-            runtime.spawn(async move { keelson_process::supervised!("access-log", observer.write()).await });
+            keelson_process::spawn_on(&runtime, async move {
+                keelson_process::supervised!("access-log", observer.write()).await
+            });
         }
     }
 
@@ -331,6 +333,6 @@ impl Observer {
             }
         };
         // It fails only while the runtime ends.
-        let _ = tokio::task::spawn_blocking(write).await;
+        let _ = keelson_process::spawn_blocking(write).await;
     }
 }

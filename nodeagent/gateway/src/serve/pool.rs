@@ -161,7 +161,9 @@ impl Pool {
             let (sender, connection) = builder.handshake(stream).await.map_err(io::Error::other)?;
             let connection = Arc::new(Mutex::new(connection));
             let sender = Arc::new(Shared { sender, connection: Arc::downgrade(&connection) });
-            tokio::spawn(std::future::poll_fn(move |context| Pin::new(&mut *connection.lock()).poll(context)));
+            keelson_process::spawn(std::future::poll_fn(move |context| {
+                Pin::new(&mut *connection.lock()).poll(context)
+            }));
             self.put(Sender::Http2(sender.clone()), socket.clone(), opened);
             (Sender::Http2(sender), socket)
         } else {
@@ -169,7 +171,7 @@ impl Pool {
             builder.max_buf_size(MAX_HEADER_BYTES as usize);
             let (stream, socket) = self.stream(server).await?;
             let (sender, connection) = builder.handshake(stream).await.map_err(io::Error::other)?;
-            tokio::spawn(connection.with_upgrades());
+            keelson_process::spawn(connection.with_upgrades());
             (Sender::Http1(sender), socket)
         };
         Ok(self.lease(sender, socket, opened, false))
@@ -205,7 +207,9 @@ impl Pool {
             state.idle.push(Idle { sender, socket, opened, is_fresh: true });
             if !std::mem::replace(&mut state.is_swept, true) {
                 let pool = Arc::downgrade(self);
-                tokio::spawn(async move { keelson_process::supervised!("idle-connections", sweep(&pool)).await });
+                keelson_process::spawn(
+                    async move { keelson_process::supervised!("idle-connections", sweep(&pool)).await },
+                );
             }
         }
     }
@@ -257,7 +261,7 @@ impl Drop for Lease {
             pool.put(Sender::Http1(sender), socket, opened);
         } else if let (false, Ok(runtime)) = (sender.is_closed(), tokio::runtime::Handle::try_current()) {
             // Its task has not yet seen that the exchange has ended, or will close it because the exchange was cut short.
-            runtime.spawn(async move {
+            keelson_process::spawn_on(&runtime, async move {
                 if let Ok(Ok(())) = tokio::time::timeout(IDLE, sender.ready()).await {
                     pool.put(Sender::Http1(sender), socket, opened);
                 }

@@ -61,7 +61,7 @@ pub async fn ask(
     })?;
     let (reply, body) = response.into_parts();
     if !body.is_end_stream() && body.size_hint().lower() <= MAX_DRAINED_BYTES {
-        tokio::spawn(async move { (timeout(DRAIN, lingering::discard(body)).await, drop(lease)).0 });
+        keelson_process::spawn(async move { (timeout(DRAIN, lingering::discard(body)).await, drop(lease)).0 });
     }
     let why = match reply.status.as_u16() {
         200..300 | 401 | 403 => {

@@ -30,7 +30,7 @@ impl Turns {
         let turn = self.queue(namespace)?.acquire_owned().await.ok()?;
         let thread = self.threads.clone().acquire_owned().await.ok()?;
         // The permits go with the work, which a client that hangs up does not stop.
-        tokio::task::spawn_blocking(move || (work(), drop((thread, turn))).0).await.ok()
+        keelson_process::spawn_blocking(move || (work(), drop((thread, turn))).0).await.ok()
     }
 
     /// Each piece that waits or runs holds one reference to its queue.

@@ -81,7 +81,7 @@ impl Backends {
         let (server, policies) = (context.server.clone(), Resource::new("networking.k8s.io", "v1", "networkpolicies"));
         let policies = context.watcher.watch_if(&policies, InformerOptions::default(), move |event: &Event<Policy>| {
             if let Some(policy) = objects(event).next() {
-                tokio::spawn(reconnect(server.clone(), policy.meta.key.namespace.clone()));
+                keelson_process::spawn(reconnect(server.clone(), policy.meta.key.namespace.clone()));
             }
             false
         });

@@ -162,7 +162,7 @@ impl Role for Syncer {
 
 fn wake_after(watcher: &Watcher, delay: Duration) {
     let wake = watcher.wake.clone();
-    tokio::spawn(async move {
+    keelson_process::spawn(async move {
         sleep(delay).await;
         wake();
     });

@@ -100,7 +100,7 @@ impl OwnNode {
 
 async fn add_to_loopback(address: IpAddr) -> Result<(), rtnetlink::Error> {
     let (connection, links, _) = rtnetlink::new_connection().map_err(|_| rtnetlink::Error::RequestFailed)?;
-    let connection = tokio::spawn(connection);
+    let connection = keelson_process::spawn(connection);
     let added = links.address().add(LOOPBACK, address, IpNet::from(address).prefix_len()).replace().execute().await;
     connection.abort();
     added

@@ -12,7 +12,7 @@ const LOOPBACK: u32 = 1;
 /// Gives the address to the node if it does not have it.
 pub async fn ensure(address: IpAddr) -> Result<(), Error> {
     let (connection, links, _) = rtnetlink::new_connection().map_err(|_| Error::RequestFailed)?;
-    let connection = tokio::spawn(connection);
+    let connection = keelson_process::spawn(connection);
     let whole = if address.is_ipv4() { 32 } else { 128 };
     let mut request = links.address().add(LOOPBACK, address, whole);
     if address.is_ipv6() {
@@ -33,7 +33,7 @@ pub async fn ensure(address: IpAddr) -> Result<(), Error> {
 /// Takes the address from the node if it has it.
 pub async fn remove(address: IpAddr) -> Result<(), Error> {
     let (connection, links, _) = rtnetlink::new_connection().map_err(|_| Error::RequestFailed)?;
-    let connection = tokio::spawn(connection);
+    let connection = keelson_process::spawn(connection);
     let found = links.address().get().set_link_index_filter(LOOPBACK).set_address_filter(address).execute();
     let removed = found.try_for_each(|message| links.address().del(message).execute()).await;
     connection.abort();

@@ -66,7 +66,7 @@ pub fn serve(server: Arc<Server>, sockets: Vec<std::net::UdpSocket>) -> io::Resu
     let within = runtime.enter();
     for socket in sockets {
         let (server, socket) = (server.clone(), Arc::new(UdpSocket::from_std(socket)?));
-        runtime.spawn(async move {
+        keelson_process::spawn_on(runtime.handle(), async move {
             keelson_process::supervised!("dns-udp", serve_one(server.clone(), socket.clone())).await
         });
     }

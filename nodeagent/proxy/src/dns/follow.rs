@@ -185,7 +185,7 @@ fn for_each_present(context: &Context, mut each: impl FnMut(Change) -> io::Resul
 
 async fn write(context: &Context) {
     let context = context.clone();
-    let written = tokio::task::spawn_blocking(move || write_file(&context)).await;
+    let written = keelson_process::spawn_blocking(move || write_file(&context)).await;
     if let Err(error) = written.map_err(io::Error::other).flatten() {
         tracing::warn!(%error, "names cannot be kept for the next start");
     }

@@ -114,7 +114,7 @@ impl Listening {
             ports = Ports { address, tcp: PORT, udp: PORT };
         }
         datagrams::serve(self.server.clone(), sockets)?;
-        tokio::spawn(streams::serve(self.server.clone(), listener, self.context.process.shutdown.clone()));
+        keelson_process::spawn(streams::serve(self.server.clone(), listener, self.context.process.shutdown.clone()));
         self.open.push(ports);
         tracing::info!(%address, "serving the cluster DNS");
         Ok(())

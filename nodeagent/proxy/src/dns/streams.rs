@@ -39,7 +39,7 @@ async fn accept(server: &Arc<Server>, listener: &TcpListener, shutdown: &Shutdow
                 // Who has too many loses the new one.
                 let Some(share) = shares.take(client.ip()) else { continue };
                 let server = server.clone();
-                tokio::spawn(async move {
+                keelson_process::spawn(async move {
                     let _share = share;
                     // How a client leaves is its own affair.
                     let _ = converse(&server, stream, client.ip()).await;

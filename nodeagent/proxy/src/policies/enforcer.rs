@@ -32,8 +32,10 @@ const RETRY: Duration = Duration::from_secs(1);
 /// Enforces the cluster's policies on this node until the process stops. The rules outlive the process.
 pub async fn enforce(context: Context) -> Result<(), BoxError> {
     // On a thread that may wait for the kernel.
-    tokio::spawn(async move { keelson_process::supervised!("network-policies", enforce_anew(context.clone())).await })
-        .await?
+    keelson_process::spawn(async move {
+        keelson_process::supervised!("network-policies", enforce_anew(context.clone())).await
+    })
+    .await?
 }
 
 async fn enforce_anew(context: Context) -> Result<(), BoxError> {

@@ -68,7 +68,7 @@ impl Gate {
         }
         let listener = keelson_process::local_socket::bind(&self.path)?;
         let requests = self.sender.clone();
-        self.listener = Some(tokio::spawn(async move {
+        self.listener = Some(keelson_process::spawn(async move {
             keelson_process::supervised!("policy-listener", listen(&listener, &requests)).await
         }));
         Ok(())
@@ -114,7 +114,7 @@ async fn listen(listener: &UnixListener, requests: &mpsc::Sender<Request>) {
         match listener.accept().await {
             Ok((stream, _)) => {
                 let requests = requests.clone();
-                tokio::spawn(async move {
+                keelson_process::spawn(async move {
                     // A caller that hears nothing asks again.
                     let _ = tokio::time::timeout(TIMEOUT, serve(stream, requests)).await;
                     drop(permit);

@@ -85,7 +85,7 @@ impl Exposure {
 
     pub async fn read_kernel(&mut self) {
         let read = || -> Result<_, BoxError> { Ok((listeners::read()?, guard::local_addresses()?)) };
-        match tokio::task::spawn_blocking(read).await.unwrap_or_else(|error| Err(error.into())) {
+        match keelson_process::spawn_blocking(read).await.unwrap_or_else(|error| Err(error.into())) {
             Ok((present, local)) => {
                 self.has_changed |= self.guard.listeners.update(&present, std::time::Instant::now());
                 self.has_changed |= self.guard.local != local;

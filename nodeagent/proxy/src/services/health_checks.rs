@@ -59,7 +59,7 @@ impl HealthChecks {
         let (port, closed) = (wanted.port, closing.clone());
         let check = Arc::new(Mutex::new(wanted));
         let responder = Responder { service: service.clone(), check: check.clone(), process: self.process.clone() };
-        tokio::spawn(async move {
+        keelson_process::spawn(async move {
             keelson_process::supervised!("service-health-checks", serve(port, responder.clone(), closed.clone())).await
         });
         self.listeners.insert(service.clone(), Listener { check, closing });
@@ -99,7 +99,7 @@ async fn serve(port: u16, responder: Responder, closing: Shutdown) {
             continue;
         };
         let responder = responder.clone();
-        tokio::spawn(async move {
+        keelson_process::spawn(async move {
             let _slot = slot;
             // A peer that breaks off is its own affair.
             let _ = tokio::time::timeout(CONNECTION_TIME, responder.converse(stream)).await;

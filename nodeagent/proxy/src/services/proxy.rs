@@ -374,7 +374,7 @@ impl Proxy {
     async fn apply(&mut self, work: Work) -> Result<(), BoxError> {
         let Some(mut tables) = self.tables.take() else { return Err("the tables are lost".into()) };
         let began = Instant::now();
-        let (tables, outcome) = tokio::task::spawn_blocking(move || {
+        let (tables, outcome) = keelson_process::spawn_blocking(move || {
             let outcome = tables.apply(work);
             (tables, outcome)
         })

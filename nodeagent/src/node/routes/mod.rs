@@ -17,11 +17,10 @@ mod tunnel;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+pub use error::Error;
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
 use keelson_client::cloud;
-
-pub use error::Error;
 pub use kernel::Kernel;
 pub use notices::Notices;
 
@@ -160,8 +159,9 @@ pub(super) fn pod_mtu_by(uplinks: &[Uplink], routes: &Ways) -> Option<u32> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::json;
+
+    use super::*;
 
     fn node(name: &str, cidr: &str, ip: &str) -> Node {
         serde_json::from_value(json!({"metadata": {"name": name}, "spec": {"podCIDR": cidr},

@@ -7,14 +7,15 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::Pod;
 use keelson_wire::observation::examine_response::Container as Examined;
 use nix::sys::signal::Signal;
+use nodeagent_host::untrusted;
+use nodeagent_pods::context::Context;
+use nodeagent_pods::state_file;
+use nodeagent_resources::{spec, volumes};
+use nodeagent_runtime::Container;
 
 use super::volumes::{Mount, misplaced};
-use crate::context::Context;
 use crate::images::pull_secrets;
 use crate::images::reference::Reference;
-use crate::pods::state_file;
-use crate::runtime::Container;
-use crate::{spec, untrusted, volumes};
 
 /// The API server waits for three seconds.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -24,7 +25,7 @@ pub async fn examine(context: &Context, pod: &Pod, container: Container) -> Exam
     let (digest, volume, processes) = tokio::join!(
         tokio::time::timeout(TIMEOUT, newer_digest(context, pod, &container)),
         tokio::time::timeout(TIMEOUT, empty_volume(context, pod, &container)),
-        tokio::task::spawn_blocking(move || swallowed_signal(pid)),
+        keelson_process::spawn_blocking(move || swallowed_signal(pid)),
     );
     let (deaf_process, waiting_child) = processes.ok().flatten().unwrap_or_default();
     let (empty_mount, written, hides_files) = volume.ok().flatten().unwrap_or_default();
@@ -66,7 +67,7 @@ async fn newer_digest(context: &Context, pod: &Pod, container: &Container) -> Op
     let reference = Reference::parse(&container.image).ok().filter(|it| it.digest.is_none())?;
     // An image that was loaded from a file has no digest of a registry.
     let (_, running) = container.image_id.split_once('@')?;
-    if asked.image_pull_policy.as_deref() == Some("Never") || crate::runtime::is_pushed_image(&container.image_id) {
+    if asked.image_pull_policy.as_deref() == Some("Never") || nodeagent_images::is_pushed_image(&container.image_id) {
         return None;
     }
     let (references, namespace) = (&context.references, spec::namespace(pod));

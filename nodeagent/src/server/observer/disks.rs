@@ -14,11 +14,10 @@ use keelson_wire::observation::Strain;
 use keelson_wire::observation::strain::Kind;
 use nix::sys::stat::{major, minor};
 use nix::sys::statvfs::{FsFlags, Statvfs, statvfs};
-
-use crate::context::Context;
-use crate::pods::state_file;
-use crate::untrusted::{await_response, blocking_within, mount_table};
-use crate::{spec, volumes};
+use nodeagent_host::untrusted::{await_response, blocking_within, mount_table};
+use nodeagent_pods::context::Context;
+use nodeagent_pods::state_file;
+use nodeagent_resources::{spec, volumes};
 
 const FULL_PERCENT: u64 = 98;
 const TIMEOUT: Duration = Duration::from_millis(1500);

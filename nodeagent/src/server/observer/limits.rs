@@ -7,10 +7,9 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::Pod;
 use keelson_wire::observation::Strain;
 use keelson_wire::observation::strain::Kind;
-
-use crate::context::Context;
-use crate::pods::cgroups;
-use crate::spec;
+use nodeagent_pods::cgroups;
+use nodeagent_pods::context::Context;
+use nodeagent_resources::spec;
 
 /// runc needs about so many threads to start a container, and gives them back when it fails.
 const THREADS_OF_A_START: u64 = 16;

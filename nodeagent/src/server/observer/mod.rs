@@ -16,15 +16,15 @@ use keelson_wire::observation::observer_server::Observer;
 use keelson_wire::observation::{
     DialRequest, DialResponse, ExamineRequest, ExamineResponse, Observations, ObserveRequest, SOCKET,
 };
+use nodeagent_pods::dns;
+use nodeagent_resources::spec;
+use nodeagent_runtime::{ContainerFilter, ContainerState};
 use prost::Message as _;
 use tonic::{Request, Response, Status};
 
 use super::port_forward;
 use super::quota::Kind;
 use super::service::NodeService;
-use crate::pods::dns;
-use crate::runtime::{ContainerFilter, ContainerState};
-use crate::spec;
 
 /// For the proxy and the gateway. The API server waits for three seconds.
 const TIMEOUT: Duration = Duration::from_secs(2);

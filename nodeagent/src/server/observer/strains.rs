@@ -6,12 +6,12 @@ use std::time::{Duration, SystemTime};
 use k8s_openapi::api::core::v1::Pod;
 use keelson_wire::observation::strain::Kind;
 use keelson_wire::observation::{Observations, Strain};
+use nodeagent_pods::cgroups;
+use nodeagent_pods::context::Context;
+use nodeagent_resources::{spec, volumes};
+use nodeagent_runtime::{Container, ContainerFilter, ContainerState, Count, Counts};
 
 use super::{disks, limits};
-use crate::context::Context;
-use crate::pods::cgroups;
-use crate::runtime::{Container, ContainerFilter, ContainerState, Count, Counts};
-use crate::{spec, volumes};
 
 /// Of the kernel's scheduler, as containers get it.
 const PERIOD: Duration = Duration::from_millis(100);

@@ -3,8 +3,8 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::runtime::RootFs;
-use crate::untrusted::{Handle, Mounts, walk};
+use nodeagent_host::untrusted::{Handle, Mounts, walk};
+use nodeagent_runtime::RootFs;
 
 /// Entries of a container's own layer, and of a directory in its image.
 const MAX_ENTRIES: usize = 1000;

@@ -1,9 +1,10 @@
 //! `/metrics/cadvisor`: the node, its pods and their containers, under the names and labels that dashboards look for.
 
+use nodeagent_runtime::{Count, disk_path};
+
 use super::family::{Family, Row, seconds};
 use super::groups::{Group, Labels};
 use super::sample::{Sample, Traffic};
-use crate::runtime::{Count, disk_path};
 
 const OF_CONTAINERS: [Row<Group, Option<f64>>; 10] = [
     ("container_cpu_usage_seconds_total", "Cumulative CPU time consumed, in seconds.", |one| {

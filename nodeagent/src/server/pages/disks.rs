@@ -11,15 +11,14 @@ use std::time::{Duration, Instant};
 use futures::stream::{self, StreamExt as _};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{self, Pod};
+use nodeagent_host::machine::readings::status_within;
+use nodeagent_host::untrusted::{FILE_SYSTEM_TIMEOUT, await_response, blocking_within};
+use nodeagent_pods::context::Context;
+use nodeagent_pods::state_file;
+use nodeagent_resources::spec;
+use nodeagent_resources::volumes::{self, claimed};
+use nodeagent_runtime::{ContainerFilter, Space};
 use parking_lot::Mutex;
-
-use crate::context::Context;
-use crate::machine::readings::status_within;
-use crate::pods::state_file;
-use crate::runtime::{ContainerFilter, Space};
-use crate::spec;
-use crate::untrusted::{FILE_SYSTEM_TIMEOUT, await_response, blocking_within};
-use crate::volumes::{self, claimed};
 
 const MIN_CACHE_TIME: Duration = Duration::from_secs(10);
 /// A measurement that took long serves for so many times as long.
@@ -93,7 +92,7 @@ impl<T: Send + Sync + 'static> Gauge<T> {
                 return;
             }
             let last = self.last.clone();
-            let measuring = tokio::spawn(async move {
+            let measuring = keelson_process::spawn(async move {
                 let begun = Instant::now();
                 if let Some(measured) = measure.await {
                     *last.lock() = Arc::new(measured);

@@ -6,12 +6,12 @@ use futures::TryStreamExt as _;
 use http::{Response, StatusCode};
 use http_body_util::StreamBody;
 use hyper::body::Frame;
+use nodeagent_host::percent::escape;
+use nodeagent_host::untrusted::Handle;
 use tokio_util::io::ReaderStream;
 use tonic::body::Body;
 
 use super::{PLAIN, text};
-use crate::percent::escape;
-use crate::untrusted::Handle;
 
 const HTML: &str = "text/html; charset=utf-8";
 /// Of a directory's entries.
@@ -22,7 +22,7 @@ pub async fn respond(root: &Path, path: &str) -> Response<Body> {
     let missing = || text(StatusCode::NOT_FOUND, PLAIN, "404 page not found\n");
     let root = root.to_owned();
     let wanted = decode(path.trim_start_matches('/'));
-    let found = tokio::task::spawn_blocking(move || find(&root, &wanted?)).await;
+    let found = keelson_process::spawn_blocking(move || find(&root, &wanted?)).await;
     match found.ok().flatten() {
         None => missing(),
         Some(Found::Directory(names)) => {

@@ -6,13 +6,13 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
+use nodeagent_host::machine::readings::{meminfo, pids};
+use nodeagent_pods::cgroups;
+use nodeagent_pods::context::Context;
+use nodeagent_resources::spec;
+use nodeagent_runtime::{Counts, Resources, Usage};
 
 use super::sample::{Running, Sample};
-use crate::context::Context;
-use crate::machine::readings::{meminfo, pids};
-use crate::pods::cgroups;
-use crate::runtime::{Counts, Resources, Usage};
-use crate::spec;
 
 pub struct Group {
     pub labels: Labels,

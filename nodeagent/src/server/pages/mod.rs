@@ -18,20 +18,20 @@ use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use disks::{Disks, Gauge};
 use http::request::Parts;
 use http::{Method, Response, StatusCode, header};
 use http_body_util::Full;
 use keelson_process::BoxError;
 use keelson_process::identity::Identity;
-use serde_json::{Value, json};
-use tonic::body::Body;
-
-use crate::context::Context;
-use crate::pods::dispatcher::Directory;
-use crate::usage::Meter;
-use disks::{Disks, Gauge};
+use nodeagent_pods::context::Context;
+use nodeagent_pods::dispatcher::Directory;
 use permission::Authorizer;
 use sample::Sample;
+use serde_json::json;
+use tonic::body::Body;
+
+use crate::usage::Meter;
 
 const PLAIN: &str = "text/plain; charset=utf-8";
 const METRICS: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -89,7 +89,7 @@ impl Pages {
         let disks = || self.gauge.read(disks::measure(context.clone(), self.directory.all()));
         Ok(Some(match path {
             "/healthz" | "/healthz/ping" | "/healthz/log" | "/healthz/syncloop" => (PLAIN, "ok".to_owned()),
-            "/pods" | "/runningpods" => (JSON, self.pods().to_string()),
+            "/pods" | "/runningpods" => (JSON, self.pods()?),
             "/configz" => (JSON, json!({"kubeletconfig": context.node.configuration}).to_string()),
             "/metrics" => {
                 let disks = disks().await;
@@ -101,7 +101,7 @@ impl Pages {
             "/metrics/cadvisor" => {
                 let (context, sample, pods) = (context.clone(), sample().await?, self.directory.all());
                 let page = move || groups::read(&context, &sample, &pods).map(|groups| cadvisor::of(&sample, &groups));
-                (METRICS, tokio::task::spawn_blocking(page).await??)
+                (METRICS, keelson_process::spawn_blocking(page).await??)
             }
             "/stats/volumes" => {
                 (JSON, json!(self.directories.read(disks::measure_directories(context.clone())).await).to_string())
@@ -117,10 +117,10 @@ impl Pages {
         }))
     }
 
-    fn pods(&self) -> Value {
-        let pods: Vec<_> = self.directory.all();
-        let items: Vec<&k8s_openapi::api::core::v1::Pod> = pods.iter().map(AsRef::as_ref).collect();
-        json!({"kind": "PodList", "apiVersion": "v1", "metadata": {}, "items": items})
+    /// It writes text, because a `Value` would need a second encoder for all that a pod has.
+    fn pods(&self) -> serde_json::Result<String> {
+        let items = serde_json::to_string(&self.directory.all())?;
+        Ok(format!(r#"{{"kind":"PodList","apiVersion":"v1","metadata":{{}},"items":{items}}}"#))
     }
 }
 

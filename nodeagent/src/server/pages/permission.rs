@@ -7,12 +7,12 @@ use http::{HeaderMap, Method, Response, StatusCode, header};
 use k8s_openapi::api::authentication::v1::{TokenReview, TokenReviewSpec, UserInfo};
 use k8s_openapi::api::authorization::v1::{ResourceAttributes, SubjectAccessReview, SubjectAccessReviewSpec};
 use keelson_process::identity::Identity;
+use nodeagent_pods::context::Context;
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 use tonic::body::Body;
 
 use super::{PLAIN, text};
-use crate::context::Context;
 use crate::server::tls;
 
 /// How long a response of the API server holds, and how many are kept.

@@ -7,13 +7,14 @@ use std::time::Duration;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use keelson_process::BoxError;
+use nodeagent_host::machine::pressure::Readings;
+use nodeagent_host::machine::readings::{Machine, busy};
+use nodeagent_pods::cgroups;
+use nodeagent_pods::context::Context;
+use nodeagent_resources::spec;
+use nodeagent_runtime::{Container, ContainerFilter, ContainerState, Counts, PodIdentity, Resources, Sandbox, Usage};
 
-use crate::context::Context;
-use crate::machine::pressure::Readings;
-use crate::machine::readings::{Machine, busy};
-use crate::pods::cgroups;
-use crate::runtime::{Container, ContainerFilter, ContainerState, Counts, PodIdentity, Resources, Sandbox, Usage};
-use crate::{spec, usage};
+use crate::usage;
 
 pub struct Sample {
     pub at: Timestamp,
@@ -88,7 +89,7 @@ impl Sample {
                 at: Timestamp::now(),
             })
         };
-        Ok(tokio::task::spawn_blocking(sample).await??)
+        Ok(keelson_process::spawn_blocking(sample).await??)
     }
 
     pub fn containers(&self) -> impl Iterator<Item = &Counted> {

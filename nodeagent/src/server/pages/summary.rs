@@ -2,12 +2,12 @@
 
 use jiff::Timestamp;
 use keelson_wire::node::Measurement;
+use nodeagent_host::machine::readings::meminfo;
+use nodeagent_runtime::{Count, Space};
 use serde_json::{Value, json};
 
 use super::disks::{Disks, FileSystem, Volume};
 use super::sample::{Counted, Interface, Running, Sample};
-use crate::machine::readings::meminfo;
-use crate::runtime::{Count, Space};
 
 struct Summary<'a> {
     at: String,

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
+use nodeagent_pods::probes::tally::Tally;
+
 use super::disks::{Disks, FileSystem};
 use super::family::{Family, Row, seconds};
 use super::sample::{Counted, Sample};
-use crate::probes::tally::Tally;
 
 /// `/metrics/resource`: all that autoscaling takes.
 pub fn resource(sample: &Sample) -> String {

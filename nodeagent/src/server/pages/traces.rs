@@ -14,6 +14,6 @@ pub async fn page(directory: Option<PathBuf>, trace: String) -> Result<String, B
     static READERS: Semaphore = Semaphore::const_new(1);
     let Some(directory) = directory else { return Ok("[]".to_owned()) };
     let permit = READERS.acquire().await?;
-    let spans = tokio::task::spawn_blocking(move || (read_spans(&directory, &trace), permit).0).await??;
+    let spans = keelson_process::spawn_blocking(move || (read_spans(&directory, &trace), permit).0).await??;
     Ok(serde_json::to_string(&spans[spans.len().saturating_sub(MAX_SPANS)..])?)
 }

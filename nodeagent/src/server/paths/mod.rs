@@ -14,11 +14,11 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::Node;
+use keelson_process::spawn_blocking;
 use keelson_wire::paths::node_paths_server::NodePaths;
 use keelson_wire::paths::{DescribeRequest, Layer, Path, ProbeRequest, ProbeResponse, Target, Targets};
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
-use tokio::task::spawn_blocking;
 use tonic::{Request, Response, Status};
 
 use super::service::NodeService;

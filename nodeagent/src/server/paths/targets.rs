@@ -4,11 +4,11 @@ use std::net::{IpAddr, UdpSocket};
 use std::sync::atomic::Ordering;
 
 use keelson_wire::paths::{Layer, Target};
+use nodeagent_pods::context::Context;
+use nodeagent_pods::mtu;
+use nodeagent_runtime::Sandbox;
 
 use super::echo;
-use crate::context::Context;
-use crate::mtu;
-use crate::runtime::Sandbox;
 
 const MAX_CANDIDATES: usize = 6;
 /// One pod may end while it is probed.

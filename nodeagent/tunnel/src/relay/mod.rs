@@ -60,8 +60,11 @@ impl<'a> Relays<'a> {
         self.endpoint.switch.set_peers(peers.clone().map(|(name, member)| (name.clone(), member.is_server)).collect());
 
         let (endpoint, address) = (self.endpoint.clone(), any_address(self.options.node_ip[0]));
-        let listen =
-            || Task::new(tokio::spawn(async move { supervised!("relay-listener", endpoint.listen(address)).await }));
+        let listen = || {
+            Task::new(keelson_process::spawn(
+                async move { supervised!("relay-listener", endpoint.listen(address)).await },
+            ))
+        };
         self.listener = view.own.is_server.then(|| self.listener.take().unwrap_or_else(listen));
 
         // Two servers need only one connection.
@@ -72,7 +75,7 @@ impl<'a> Relays<'a> {
             let (endpoint, name, addresses) = (self.endpoint.clone(), name.clone(), member.endpoints.clone());
             let key = (name.clone(), addresses.clone());
             let dial = async move { supervised!("relay-connection", endpoint.stay_connected(&name, &addresses)).await };
-            let dialer = earlier.remove(&key).unwrap_or_else(|| Task::new(tokio::spawn(dial)));
+            let dialer = earlier.remove(&key).unwrap_or_else(|| Task::new(keelson_process::spawn(dial)));
             self.dialers.insert(key, dialer);
         }
     }
@@ -118,7 +121,7 @@ impl Endpoint {
             let ((stream, peer), endpoint) = (listener.accept().await?, self.clone());
             handshakes.retain(|handshake| !handshake.is_finished());
             handshakes.truncate(MAX_HANDSHAKES - 1);
-            handshakes.push_front(Task::new(tokio::spawn(async move {
+            handshakes.push_front(Task::new(keelson_process::spawn(async move {
                 if let Err(error) = endpoint.accept(stream).await {
                     tracing::debug!(%peer, %error, "rejected a connection to the relay");
                 }
@@ -133,7 +136,7 @@ impl Endpoint {
         let caller = certificate.and_then(|der| Identity::of_certificate(der)).unwrap_or_default();
         let node = caller.common_name.strip_prefix("system:node:").filter(|_| caller.organizations == ["system:nodes"]);
         let node = node.ok_or("the caller is not a node")?.to_owned();
-        tokio::spawn(async move {
+        keelson_process::spawn(async move {
             let ended = self.switch.serve(&node, stream).await;
             tracing::debug!(node, ?ended, "a connection to the relay has ended");
         });

@@ -64,7 +64,7 @@ impl EventRecorder {
             host: Some(host.to_owned()).filter(|host| !host.is_empty()),
         };
         let sink = Sink { client: client.clone(), source, correlator: Correlator::default() };
-        tokio::spawn(sink.run(receiver, shutdown.clone()));
+        keelson_process::spawn(sink.run(receiver, shutdown.clone()));
         EventRecorder { sender, component: component.into() }
     }
 

@@ -70,6 +70,7 @@ struct Metadata {
 
 impl Freshness {
     /// Returns when the cache shows everything that was written, by anybody, before the call.
+    #[keelson_process::boxed]
     pub async fn catch_up(&self) -> Result<(), Error> {
         let options = wire::Options { limit: 1, ..wire::Options::default() };
         let target = self.target.clone();
@@ -199,6 +200,7 @@ impl OwnWrites {
     }
 
     /// Returns when the caches show every write that had ended before the call, and every one whose response was lost.
+    #[keelson_process::boxed]
     pub async fn visible(&self) -> Result<(), Error> {
         let is_behind = |cache: &Freshness, unseen: &Unseen| {
             unseen.is_in_doubt || !unseen.removed.is_empty() || *cache.progress.revision.borrow() < unseen.revision

@@ -87,6 +87,11 @@ impl<K> InformerOptions<K> {
     }
 }
 
+#[keelson_process::boxed]
+async fn until_synced(mut synced: watch::Receiver<bool>) -> bool {
+    synced.wait_for(|synced| *synced).await.is_ok()
+}
+
 /// Ends the watch when the last handle of an informer is gone.
 struct StopOnDrop(Shutdown);
 
@@ -160,7 +165,7 @@ impl<K: Cached> Informer<K> {
 
     /// Waits until the initial list is cached. Returns false if the informer stopped before that.
     pub async fn synced(&self) -> bool {
-        self.synced.clone().wait_for(|synced| *synced).await.is_ok()
+        until_synced(self.synced.clone()).await
     }
 
     /// Resolves when the cache shows a state of this object, or that there is none. Unlike [`synced`](Self::synced) it also waits while

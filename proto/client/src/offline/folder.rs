@@ -68,5 +68,5 @@ pub(super) fn has_hashed_name(path: &Path) -> bool {
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
-    tokio::task::spawn_blocking(work).await?
+    keelson_process::spawn_blocking(work).await?
 }

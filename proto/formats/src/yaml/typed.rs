@@ -1,5 +1,8 @@
 //! Hands a document to a type, which says where it wants a string. YAML alone does not: `60` is a number in one field and an
 //! argument in the next.
+//!
+//! A type's decoder is compiled for each type of map that it may be given, with those of all its fields. So there is only one, and
+//! scalars do not go through the deserializer of [`Value`].
 
 use serde::de::value::{MapDeserializer, SeqDeserializer};
 use serde::de::{Deserializer, IntoDeserializer, Visitor};
@@ -13,9 +16,15 @@ pub(super) struct Spelled<'de> {
 }
 
 impl<'de> Spelled<'de> {
-    fn members(self) -> impl Iterator<Item = (&'de str, Spelled<'de>)> {
+    fn members(self, with_nulls: bool) -> impl Iterator<Item = (&'de str, Spelled<'de>)> {
         let members = self.value.as_object().into_iter().flatten();
+        let members = members.filter(move |(_, value)| with_nulls || !value.is_null());
         members.map(move |(name, value)| (name.as_str(), Spelled { value, spelled: &self.spelled[name] }))
+    }
+
+    fn items(self) -> impl ExactSizeIterator<Item = Spelled<'de>> {
+        let items = self.value.as_array().map_or(&[][..], Vec::as_slice);
+        items.iter().enumerate().map(move |(index, value)| Spelled { value, spelled: &self.spelled[index] })
     }
 }
 
@@ -32,13 +41,12 @@ impl<'de> Deserializer<'de> for Spelled<'de> {
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         match self.value {
-            Value::Object(_) => visitor.visit_map(MapDeserializer::new(self.members())),
-            Value::Array(items) => {
-                let items =
-                    items.iter().enumerate().map(|(index, value)| Spelled { value, spelled: &self.spelled[index] });
-                SeqDeserializer::new(items).deserialize_any(visitor)
-            }
-            scalar => scalar.deserialize_any(visitor),
+            Value::Object(_) => visitor.visit_map(MapDeserializer::new(self.members(true))),
+            Value::Array(_) => SeqDeserializer::new(self.items()).deserialize_any(visitor),
+            Value::String(text) => visitor.visit_borrowed_str(text),
+            Value::Number(number) => number.deserialize_any(visitor),
+            Value::Bool(flag) => visitor.visit_bool(*flag),
+            Value::Null => visitor.visit_unit(),
         }
     }
 
@@ -51,7 +59,7 @@ impl<'de> Deserializer<'de> for Spelled<'de> {
         if !self.value.is_object() {
             return self.deserialize_any(visitor);
         }
-        visitor.visit_map(MapDeserializer::new(self.members().filter(|(_, member)| !member.value.is_null())))
+        visitor.visit_map(MapDeserializer::new(self.members(false)))
     }
 
     fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {

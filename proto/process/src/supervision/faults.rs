@@ -18,7 +18,7 @@ static REQUESTS: Notify = Notify::const_new();
 pub(crate) fn listen() -> std::io::Result<()> {
     if *IS_ENABLED {
         let mut signals = signal(SignalKind::user_defined2())?;
-        tokio::spawn(async move {
+        crate::spawn(async move {
             while signals.recv().await.is_some() {
                 REQUESTS.notify_waiters();
             }

@@ -56,13 +56,13 @@ impl LoopSupervisor {
     pub async fn run<Life: Future + Unpin>(&mut self, life: Life) -> Option<Life::Output> {
         let begun = Instant::now();
         let life = async {
-            let mut fault = std::pin::pin!(faults::requested());
+            let (mut life, mut fault) = (life, std::pin::pin!(faults::requested()));
             // The loop is polled first, so that loops nested in it panic before they are dropped.
-            tokio::select! {
-                biased;
-                output = life => if fault.now_or_never().is_some() { faults::panic() } else { output },
-                () = &mut fault => faults::panic(),
-            }
+            std::future::poll_fn(|context| {
+                let polled = life.poll_unpin(context);
+                if fault.poll_unpin(context).is_ready() { faults::panic() } else { polled }
+            })
+            .await
         };
         let message = match AssertUnwindSafe(life).catch_unwind().await {
             Ok(output) => return Some(output),
@@ -73,6 +73,7 @@ impl LoopSupervisor {
     }
 
     /// Counts and logs a panic, and sleeps until the loop may be restarted.
+    #[crate::boxed]
     async fn back_off(&mut self, message: &str, lived: Duration) {
         if lived >= HEALTHY_AFTER {
             self.backoff.reset();

@@ -28,10 +28,13 @@ where
     F: Fn() -> R + Send + Sync + Clone + 'static,
 {
     let (inbox, receiver) = Inbox::new(spec.mailbox_capacity);
-    let factory: Factory = Arc::new(move || Box::new(factory()));
-    let supervisor = Supervisor { arbiters: process.arbiters.clone(), failures: VecDeque::new(), spec, factory };
-    super::vital::spawn("actor-supervisor", supervisor.serve(Box::new(receiver), process.shutdown.clone()));
+    start(process, spec, Arc::new(move || Box::new(factory())), Box::new(receiver));
     inbox
+}
+
+fn start(process: &Process, spec: Spec, factory: Factory, inbox: Box<dyn AnyInbox>) {
+    let supervisor = Supervisor { arbiters: process.arbiters.clone(), failures: VecDeque::new(), spec, factory };
+    super::vital::spawn("actor-supervisor", supervisor.serve(inbox, process.shutdown.clone()));
 }
 
 /// Says that an actor has exceeded its restart limit, and what is to follow.
@@ -210,11 +213,13 @@ impl actix::Actor for Host {
 }
 
 /// The actix message that hands a piece of work to a [`Host`], together with the means to abort it.
-#[derive(Message)]
-#[rtype(result = "Outcome")]
 struct Deliver {
     work: Work,
     registration: futures::future::AbortRegistration,
+}
+
+impl Message for Deliver {
+    type Result = Outcome;
 }
 
 impl Handler<Deliver> for Host {
@@ -253,9 +258,11 @@ impl Handler<Deliver> for Host {
 }
 
 /// The actix message that stops a [`Host`].
-#[derive(Message)]
-#[rtype(result = "()")]
 struct Retire;
+
+impl Message for Retire {
+    type Result = ();
+}
 
 impl Handler<Retire> for Host {
     type Result = ();

@@ -24,6 +24,13 @@ pub fn spawn_thread(
     name: &'static str,
     work: impl FnOnce() + Send + 'static,
 ) -> std::io::Result<std::thread::JoinHandle<()>> {
+    spawn_boxed_thread(name, Box::new(work))
+}
+
+fn spawn_boxed_thread(
+    name: &'static str,
+    work: Box<dyn FnOnce() + Send>,
+) -> std::io::Result<std::thread::JoinHandle<()>> {
     std::thread::Builder::new().name(name.to_owned()).spawn(move || {
         if let Err(panic) = catch_unwind(AssertUnwindSafe(work)) {
             exit(name, panic.as_ref());

@@ -122,9 +122,9 @@ where
             if let Some(method) = Service::message_method(head.uri.path())
                 && let Some(message) = body.poll_message(context)
             {
-                tokio::spawn(respond_with_message(method(&service, message), respond));
+                keelson_process::spawn(respond_with_message(method(&service, message), respond));
             } else {
-                tokio::spawn(handle(service.clone(), Request::from_parts(head, body), respond));
+                keelson_process::spawn(handle(service.clone(), Request::from_parts(head, body), respond));
             }
         }
     })

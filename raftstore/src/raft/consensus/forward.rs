@@ -65,7 +65,7 @@ pub async fn serve(consensus: &Arc<Consensus>, queue: &mut mpsc::Receiver<Forwar
             }
         }
         let consensus = consensus.clone();
-        tokio::spawn(async move {
+        keelson_process::spawn(async move {
             let _call = call;
             send(&consensus, &leader, batch).await;
         });

@@ -166,15 +166,15 @@ impl Consensus {
             is_witness: AtomicBool::new(false),
         });
         let (raft, own) = (consensus.raft.clone(), consensus.clone());
-        tokio::spawn(async move { supervised!("proposer", proposer::serve(&raft, &mut proposed)).await });
-        tokio::spawn(async move { supervised!("forwarder", forward::serve(&own, &mut forwarded)).await });
+        keelson_process::spawn(async move { supervised!("proposer", proposer::serve(&raft, &mut proposed)).await });
+        keelson_process::spawn(async move { supervised!("forwarder", forward::serve(&own, &mut forwarded)).await });
         let asked = consensus.clone();
-        tokio::spawn(gate::serve(waiters, move || {
+        keelson_process::spawn(gate::serve(waiters, move || {
             let asked = asked.clone();
             async move { asked.catch_up().await }
         }));
         let own = consensus.clone();
-        tokio::spawn(async move { supervised!("leadership", follow_leadership(&own)).await });
+        keelson_process::spawn(async move { supervised!("leadership", follow_leadership(&own)).await });
         Ok(consensus)
     }
 
@@ -197,7 +197,9 @@ impl Consensus {
     /// simulation does not run it.
     pub fn watch_for_leader_exit(self: &Arc<Self>) {
         let own = self.clone();
-        tokio::spawn(async move { supervised!("leader-departure", departure::serve(&own, &own.stream_broken)).await });
+        keelson_process::spawn(async move {
+            supervised!("leader-departure", departure::serve(&own, &own.stream_broken)).await
+        });
     }
 
     /// Triggers a check of whether the leader's process has exited. It is called when another member campaigns, because

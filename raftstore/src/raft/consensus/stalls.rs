@@ -76,7 +76,7 @@ impl<'a> Monitor<'a> {
             let (raft, pending) = (self.consensus.raft.clone(), self.core.begin());
             // An error means that the core has ended, which ends the member.
             let ping = async move { _ = raft.with_raft_state(move |_| drop(pending)).await };
-            (self.ping, self.last_ping) = (Some(tokio::spawn(ping)), Instant::now());
+            (self.ping, self.last_ping) = (Some(keelson_process::spawn(ping)), Instant::now());
         }
     }
 

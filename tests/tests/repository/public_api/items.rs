@@ -230,6 +230,16 @@ fn digest(value: &Value) -> String {
     format!("{hash:08x}")
 }
 
+/// Returns the definition of each `T` of an `impl From<T>` or `impl From<&T>`. rustdoc lists such an implementation with `T` only
+/// if both are in one crate.
+fn converted_types(json: &Value) -> impl Iterator<Item = String> {
+    let items = json["index"].as_object().into_iter().flatten().map(move |(_, item)| Node { json, item });
+    items.filter(|node| node.inner()["trait"]["path"] == "From").map(|node| {
+        let source = &node.inner()["trait"]["args"]["angle_bracketed"]["args"][0]["type"];
+        node.definition(&source.pointer("/borrowed_ref/type").unwrap_or(source)["resolved_path"]["id"])
+    })
+}
+
 /// An item with several paths has its members and its name in signatures under the first of them in `listed`.
 pub fn of(crates: &[Value], listed: &[&str]) -> Items {
     let roots = crates.iter().filter_map(|json| Node { json, item: json }.with_id(&json["root"]));
@@ -251,14 +261,21 @@ pub fn of(crates: &[Value], listed: &[&str]) -> Items {
         names.0.entry(node.definition(&node.item["id"])).or_insert_with(|| path.clone());
     }
 
+    let converted = BTreeSet::from_iter(crates.iter().flat_map(converted_types));
     let mut items = Items::new();
     for (path, node, is_hidden) in walk.found {
         let is_first = names.0.get(&node.definition(&node.item["id"])) == Some(&path);
-        let properties = match node.kind() {
+        let mut properties = match node.kind() {
             "use" => foreign_properties(node),
             _ if is_first => names.properties(node),
             _ => BTreeSet::new(),
         };
+        if is_first
+            && matches!(node.kind(), "struct" | "enum")
+            && converted.contains(&node.definition(&node.item["id"]))
+        {
+            properties.insert("From".to_owned());
+        }
         items.entry(key(&path, node)).or_insert(Item { properties, is_hidden, is_generic: node.is_generic() });
         let inherent = node.all(&node.inner()["impls"]).into_iter().filter(|it| it.inner()["trait"].is_null());
         let methods = inherent.flat_map(|it| it.all(&it.inner()["items"]));

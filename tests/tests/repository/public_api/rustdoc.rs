@@ -28,6 +28,18 @@ fn json_of(command: &mut Command) -> Value {
     serde_json::from_slice(&output.stdout).expect("it prints JSON")
 }
 
+/// Keeps rustdoc's output beside the compiled library, until cargo compiles that again.
+fn kept_json_of(rustdoc: &mut Command, library: &Path) -> Value {
+    let kept = library.with_extension("json");
+    let modified = |file: &Path| file.metadata().and_then(|it| it.modified()).ok();
+    let current = std::fs::read(&kept).ok().filter(|_| modified(&kept) > modified(library));
+    current.and_then(|json| serde_json::from_slice(&json).ok()).unwrap_or_else(|| {
+        let json = json_of(rustdoc);
+        std::fs::write(&kept, json.to_string()).expect("the build's directory is writable");
+        json
+    })
+}
+
 /// The JSON of each library, and the flag with which rustc finds it. `build` is `target/debug`.
 pub fn of_workspace(build: &Path) -> (Vec<Value>, Vec<String>) {
     let messages = std::fs::read_to_string(build.join("artifacts.json")).expect("deploy/test has listed its build");
@@ -76,7 +88,7 @@ pub fn of_workspace(build: &Path) -> (Vec<Value>, Vec<String>) {
             rustdoc.envs(list(&script["env"]).iter().map(|pair| (text(&pair[0]), text(&pair[1]))));
         }
         let flag = format!("--extern={}={}", text(&library["target"]["name"]), text(&library["filenames"][0]));
-        let mut json = json_of(&mut rustdoc);
+        let mut json = kept_json_of(&mut rustdoc, Path::new(library_file(library)));
         name_dependencies(&mut json, &messages);
         Some((json, flag))
     };

@@ -14,6 +14,7 @@ use super::User;
 use crate::{cache::Cache, registry::Registry, storage::Store};
 
 /// Returns the user of a bootstrap token, or `None` unless it matches a valid Secret that allows authentication.
+#[keelson_process::boxed]
 pub(super) async fn authenticate(bearer: &str, registry: &Registry, cache: &Cache, store: &Store) -> Option<Arc<User>> {
     let (id, secret) = token::split(bearer)?;
     let (kind, name) = (registry.served_resource("", "secrets")?, format!("{SECRET_PREFIX}{id}"));

@@ -98,6 +98,7 @@ impl Oidc {
     }
 
     /// Verifies an ID token and returns its user. Returns `Ok(None)` if it is not a JWT from a configured issuer.
+    #[keelson_process::boxed]
     pub async fn authenticate(&self, token: &str) -> Result<Option<Arc<User>>, String> {
         let (issuers, key) = (self.current.load_full(), Sha256::digest(token).into());
         if let Some(user) = issuers.verified.get(&key) {

@@ -97,7 +97,7 @@ impl Provider {
         }
         // The fetch runs in a task, so that a client that disconnects cannot cancel it while others wait for it.
         let provider = self.clone();
-        let fetching = tokio::spawn(async move {
+        let fetching = keelson_process::spawn(async move {
             let fetched = tokio::time::timeout(FETCH_TIMEOUT, provider.fetch()).await;
             let fetched = fetched.unwrap_or_else(|_| Err("the issuer does not respond".to_owned()));
             let outcome = fetched.map(|keys| provider.keys.store(Some(Arc::new(keys))));
@@ -112,6 +112,7 @@ impl Provider {
     }
 
     /// Reads the discovery document, checks its issuer, and downloads the key set that it names.
+    #[keelson_process::boxed]
     async fn fetch(&self) -> Result<Vec<Key>, String> {
         let Issuer { url, discovery_url, .. } = &self.issuer;
         let well_known = format!("{}/.well-known/openid-configuration", url.trim_end_matches('/'));

@@ -53,6 +53,7 @@ impl Webhook {
     }
 
     /// Returns the cached outcome, or calls the webhook and caches it. Has no opinion if a match condition is false.
+    #[keelson_process::boxed]
     async fn ask(&self, user: &User, info: &RequestInfo<'_>) -> Result<Outcome, String> {
         let spec = review::spec(user, info);
         if !self.settings.conditions.hold(&spec)? {

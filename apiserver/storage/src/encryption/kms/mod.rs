@@ -147,6 +147,7 @@ impl Kms {
     }
 
     /// The value, and whether the plugin's key has changed since it was written.
+    #[keelson_process::boxed]
     pub async fn decrypt(self: &Arc<Kms>, key: &[u8], stored: &[u8]) -> Result<(Vec<u8>, bool), String> {
         let object = EncryptedObject::decode(stored).map_err(|error| format!("the value is damaged: {error}"))?;
         let algorithm = match object.source_type {

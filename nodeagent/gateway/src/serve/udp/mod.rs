@@ -49,7 +49,7 @@ impl Listener {
         });
         let (address, server) = (socket.address, server.clone());
         let receiving = async move { keelson_process::supervised!("udp-listener", receive(&server, &socket)).await };
-        Ok(Listener { address, receiving: runtime.spawn(receiving) })
+        Ok(Listener { address, receiving: keelson_process::spawn_on(runtime, receiving) })
     }
 }
 
@@ -127,7 +127,7 @@ impl Port<'_> {
         if flows.insert(ends, flow.clone()) {
             self.server.observer.closed("too_many_flows");
         }
-        tokio::spawn(respond(self.server.clone(), Arc::downgrade(self.socket), ends, flow.clone()));
+        keelson_process::spawn(respond(self.server.clone(), Arc::downgrade(self.socket), ends, flow.clone()));
         Some(flow)
     }
 

@@ -54,10 +54,10 @@ pub async fn run(context: &Context, rules: &RwLock<Rules>) {
 async fn update(context: Context, data: Data, rules: &RwLock<Rules>) -> io::Result<()> {
     let own = context.options.cluster_dns.clone();
     // A controller reports the problems, once for all nodes.
-    let (new, data) = tokio::task::spawn_blocking(move || (keelson_corefile::read(&data, &own).0, data)).await?;
+    let (new, data) = keelson_process::spawn_blocking(move || (keelson_corefile::read(&data, &own).0, data)).await?;
     // The old rules are freed after the lock is released.
     let _old = std::mem::replace(&mut *rules.write(), new);
-    tokio::task::spawn_blocking(move || save(&context.options, &data)).await?
+    keelson_process::spawn_blocking(move || save(&context.options, &data)).await?
 }
 
 fn save(options: &Options, data: &Data) -> io::Result<()> {

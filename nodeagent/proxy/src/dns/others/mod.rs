@@ -88,14 +88,14 @@ impl Others {
         waiting.insert(key.clone(), vec![(reply, share)]);
         drop(waiting);
         let (this, request) = (self.clone(), request.clone());
-        self.runtime.spawn(async move { this.find_out(request, chosen, key).await });
+        keelson_process::spawn_on(&self.runtime, async move { this.find_out(request, chosen, key).await });
     }
 
     async fn find_out(self: Arc<Self>, request: Request, chosen: Option<Arc<Upstreams>>, key: Box<[u8]>) {
         let asking = {
             let this = self.clone();
             // On a task of its own: whatever a server sends, those who wait get a response.
-            tokio::spawn(async move { exchange::ask(&request, &this.servers.of(&request, chosen)).await })
+            keelson_process::spawn(async move { exchange::ask(&request, &this.servers.of(&request, chosen)).await })
         };
         let (response, holds) =
             asking.await.unwrap_or_else(|_| (Response::empty(ResponseCode::ServFail), Duration::ZERO));

@@ -1,0 +1,23 @@
+//! The machine under the node agent: its readings, its files, its CNI plugins, and the metrics that the agent keeps of it.
+//!
+//! The crate is internal: only what `nodeagent` exports is offered to other programs.
+
+#![doc(hidden)]
+
+pub mod damage;
+pub mod fairness;
+pub mod helpers;
+#[path = "../../proxy/src/listeners.rs"]
+pub mod listeners;
+pub mod log_files;
+pub mod machine;
+pub mod metrics;
+pub mod namespace_files;
+pub mod network;
+pub mod percent;
+pub mod private_directory;
+pub mod redaction;
+mod released;
+pub mod resources;
+pub mod untrusted;
+pub mod watch_file;

@@ -1,0 +1,154 @@
+//! What every part of the agent works with: the cluster, the runtime, and the node's own facts.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+
+use k8s_openapi::api::core::v1::{Node, Service};
+use keelson_client::Client;
+use keelson_client::events::EventRecorder;
+use keelson_client::informer::Informer;
+use keelson_process::Process;
+use nodeagent_host::machine::pressure::Pressure;
+use nodeagent_resources::csi::Csi;
+use nodeagent_resources::devices::Devices;
+use nodeagent_resources::volumes::certificates::Certificates;
+use nodeagent_resources::volumes::directories::Directories;
+use nodeagent_resources::volumes::provision::Provision;
+use nodeagent_resources::volumes::tokens::Tokens;
+use nodeagent_runtime::Runtime;
+use nodeagent_volumes::sized::Images;
+use parking_lot::Mutex;
+use tokio::sync::{Semaphore, watch};
+
+use crate::autonomy::Autonomy;
+use crate::lease_gate::LeaseGate;
+pub use crate::node_facts::NodeFacts;
+use crate::object_watches::References;
+use crate::policy_gate::PolicyGate;
+use crate::probes::tally::Tally;
+use crate::retry::rejections::Rejections;
+
+/// Cheap to clone.
+#[derive(Clone)]
+pub struct Context {
+    inner: Arc<Parts>,
+    #[doc(hidden)]
+    pub devices: Arc<Devices>,
+    #[doc(hidden)]
+    pub cpus: Arc<nodeagent_resources::cpus::Manager>,
+    /// The bytes of swap that pods share. It is zero under `NoSwap`.
+    #[doc(hidden)]
+    pub swap_for_pods: i64,
+    /// Of pods that device plugins rejected, after they were admitted.
+    pub(crate) late_rejections: Arc<Mutex<Rejections>>,
+    #[doc(hidden)]
+    pub lease_gate: Arc<LeaseGate>,
+    #[doc(hidden)]
+    pub provision: Arc<Provision>,
+    /// The certificates of pods, by UID.
+    pub(crate) certificates: Arc<Mutex<HashMap<String, Arc<Certificates>>>>,
+    /// The node's last disk pressure was for want of inodes.
+    #[doc(hidden)]
+    pub lacks_inodes: Arc<AtomicBool>,
+    /// Every new pod gets a pause container.
+    #[doc(hidden)]
+    pub pause_containers: bool,
+    /// The cluster's Nodes, once the agent watches them.
+    #[doc(hidden)]
+    pub nodes: Option<Informer<Node>>,
+    /// The pushed images, once the agent watches them.
+    #[doc(hidden)]
+    pub pushed: Option<Arc<crate::pushed::Holder>>,
+    #[doc(hidden)]
+    pub cloud: Arc<crate::cloud::Cloud>,
+    /// The value of `--pod-mtu`.
+    #[doc(hidden)]
+    pub max_pod_mtu: Option<u32>,
+    /// The MTU that a new pod gets. It is zero unless the agent's own CNI configuration is in force.
+    #[doc(hidden)]
+    pub pod_mtu: Arc<AtomicU32>,
+    /// This is set if the network is encrypted.
+    #[doc(hidden)]
+    pub wireguard: Option<Arc<crate::wireguard::WireGuard>>,
+    /// This is set on an autonomous node.
+    #[doc(hidden)]
+    pub autonomy: Option<Arc<Autonomy>>,
+}
+
+pub struct Parts {
+    pub process: Process,
+    /// Work runs here, off the arbiters on which actors decide.
+    pub tasks: tokio::runtime::Handle,
+    pub client: Client,
+    pub runtime: Runtime,
+    pub recorder: EventRecorder,
+    pub references: References,
+    pub tokens: Tokens,
+    pub csi: Arc<Csi>,
+    /// The machine is being switched off.
+    pub shutting_down: AtomicBool,
+    pub services: Informer<Service>,
+    pub policy_gate: PolicyGate,
+    pub probes: Tally,
+    pub node: NodeFacts,
+    /// What the node is short of.
+    pub pressure: watch::Receiver<Pressure>,
+    /// Sandboxes and containers that are made at once.
+    pub starts: Semaphore,
+    /// Status patches under way at once.
+    pub reports: Semaphore,
+}
+
+impl Context {
+    pub fn new(parts: Parts) -> Context {
+        let devices = Arc::new(Devices::load(&parts.node.root_dir, &parts.node.name, parts.client.clone()));
+        Context {
+            inner: Arc::new(parts),
+            devices,
+            cpus: Arc::default(),
+            swap_for_pods: 0,
+            late_rejections: Arc::default(),
+            lease_gate: Arc::default(),
+            provision: Arc::default(),
+            certificates: Arc::default(),
+            lacks_inodes: Arc::default(),
+            pause_containers: false,
+            nodes: None,
+            pushed: None,
+            cloud: Arc::default(),
+            max_pod_mtu: None,
+            pod_mtu: Arc::default(),
+            wireguard: None,
+            autonomy: None,
+        }
+    }
+
+    /// Returns `None` unless the node is autonomous and reaches no server.
+    pub(crate) fn offline(&self) -> Option<&Autonomy> {
+        self.autonomy.as_deref().filter(|_| self.client.is_offline())
+    }
+
+    #[doc(hidden)]
+    pub fn directories(&self) -> Directories {
+        Directories::new(&self.node.root_dir, &self.node.name)
+    }
+
+    /// Returns the images of the node's sized volumes.
+    #[doc(hidden)]
+    pub fn images(&self) -> Images {
+        self.provision.images(&self.directories())
+    }
+
+    pub fn is_shutting_down(&self) -> bool {
+        self.shutting_down.load(Ordering::Acquire)
+    }
+}
+
+impl std::ops::Deref for Context {
+    type Target = Parts;
+
+    fn deref(&self) -> &Parts {
+        &self.inner
+    }
+}

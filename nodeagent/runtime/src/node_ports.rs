@@ -1,0 +1,38 @@
+//! Keeps track of the ports that the node's own processes have, for pods that ask for a hostPort.
+
+use std::io;
+use std::time::{Duration, Instant};
+
+use keelson_process::Shutdown;
+use nodeagent_host::listeners::{self, Listeners};
+use parking_lot::MutexGuard;
+
+use super::Runtime;
+
+/// Often enough to remember a process that is being restarted just when a pod asks for its port.
+const PERIOD: Duration = Duration::from_secs(20);
+
+impl Runtime {
+    /// As of now.
+    #[doc(hidden)]
+    pub async fn listeners(&self) -> io::Result<MutexGuard<'_, Listeners>> {
+        let present = keelson_process::spawn_blocking(listeners::read).await??;
+        let mut known = self.inner.listeners.lock();
+        known.update(&present, Instant::now());
+        Ok(known)
+    }
+
+    /// Runs until the process stops.
+    #[doc(hidden)]
+    pub async fn track_listeners(&self, shutdown: &Shutdown) {
+        loop {
+            if let Err(error) = self.listeners().await.map(drop) {
+                tracing::warn!(%error, "cannot read which ports of the node are in use");
+            }
+            tokio::select! {
+                () = tokio::time::sleep(PERIOD) => {}
+                () = shutdown.begun() => return,
+            }
+        }
+    }
+}

@@ -1,0 +1,10 @@
+//! The agent's runtime and routes against a real containerd and kernel, and its released API.
+
+mod damaged_images;
+mod hangs;
+mod pinning;
+mod private_layers;
+mod released;
+mod runtime;
+mod support;
+mod ways;

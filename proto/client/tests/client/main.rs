@@ -1,0 +1,4 @@
+//! The client against a server over gRPC.
+
+mod leader;
+mod wire;

@@ -1,0 +1,4 @@
+//! Rule sets against the real kernel.
+
+mod barriers;
+mod kernel;

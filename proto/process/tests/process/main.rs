@@ -1,0 +1,4 @@
+//! Actors and tasks through the crate's public API.
+
+mod supervision;
+mod tasks;
