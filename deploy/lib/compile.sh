@@ -1,8 +1,8 @@
 # Fits a build to the machine, and shows how far it is. Sourced by common.sh, not run.
 # shellcheck disable=SC2154
 
-# What the largest compiler process of the profile `release` allocates. CONTRIBUTING.md has the measurements.
-readonly job_mib=1600
+# What the largest compiler process of the profile `release` holds. CONTRIBUTING.md has the measurements.
+readonly job_mib=1500
 readonly release_disk_gib=4
 
 # Prints the MiB that are free for this shell: those of the machine, or the least limit of its cgroup and of those above it.
