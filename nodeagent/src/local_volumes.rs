@@ -135,7 +135,7 @@ async fn check(
                 objects().for_each(|object| context.recorder.normal(&object, DATA_PRESENT, message.clone()));
             }
             Ok(()) => {}
-            Err(provision::Error::Restoring(_) | provision::Error::Moving | provision::Error::Busy(_)) => {
+            Err(provision::Error::Restoring(_) | provision::Error::Busy(_)) => {
                 lost.extend(reported.map(|at| (name, at)))
             }
             Err(error @ provision::Error::Lost { .. }) => {

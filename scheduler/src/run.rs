@@ -173,9 +173,11 @@ async fn schedule(
         Message::DeviceTaintRules
     }));
     keelson_process::spawn(feed(pods, inbox.clone(), shutdown.clone(), Message::Pods));
+    let claim_events = EventRecorder::new(client, "default-scheduler", "", shutdown);
     tokio::select! {
         () = supervised!("scheduler-turns", give_turns(&inbox, &turns.now, &mut next_turn, &mut heard, shutdown)) => {}
         () = supervised!("volume-targets", crate::moves::run(client, &caches, &profiles)) => {}
+        () = supervised!("immediate-claims", crate::moves::immediate::run(client, &caches, &profiles, &claim_events)) => {}
         () = supervised!("volume-standbys", crate::moves::standbys::run(client, &caches, &profiles)) => {}
     }
 }

@@ -1,7 +1,8 @@
 //! PersistentVolume (core/v1).
 
 use keelson_objects::field::FieldError;
-use keelson_objects::storage::{moves, sized};
+use keelson_objects::storage::sized;
+use keelson_volume::{Volume, image, moves};
 use serde_json::{Value, json};
 
 use super::persistent_volume_claim::CONTROLLER_MANAGER;
@@ -135,6 +136,9 @@ impl Strategy for VolumeStrategy {
         if before.present(ATTRIBUTES) && !now.present(ATTRIBUTES) {
             errors.forbidden(&path.child(ATTRIBUTES), "update from non-nil value to nil is forbidden");
         }
+        if let Err(state) = Volume::of_value(old).may_become(&Volume::of_value(volume)) {
+            errors.forbidden(&Path::root("metadata").child("annotations"), format!("the volume is {state}").as_str());
+        }
         errors.into_vec()
     }
 }
@@ -142,7 +146,7 @@ impl Strategy for VolumeStrategy {
 /// Returns the old spec with the new path and affinity, if the controllers point a local volume to where its node has sent the data:
 /// the target of a move, or the standby in a failover.
 fn as_moved(user: &str, volume: &Value, old: &Value) -> Option<Value> {
-    let before = keelson_standby::Volume::of_value(old);
+    let before = Volume::of_value(old);
     let target = if before.failover.is_some() { before.standby() } else { before.moves.left_for() };
     let has_arrived = moves::is_directory_on(volume, target?);
     (has_arrived && user == CONTROLLER_MANAGER).then(|| {
@@ -156,9 +160,9 @@ fn as_moved(user: &str, volume: &Value, old: &Value) -> Option<Value> {
 
 /// Returns the old spec with the new path and `fsType`, if the controllers point a directory to the image that its node has made of it.
 fn as_converted(user: &str, volume: &Value, old: &Value) -> Option<Value> {
-    let state = sized::State::of_value(old);
+    let state = Volume::of_value(old).image;
     let is_copied =
-        state.outcome()?.failure.is_none() && matches!(state.operation?.action, sized::Action::Convert { .. });
+        state.outcome()?.failure.is_none() && matches!(state.operation?.action, image::Action::Convert { .. });
     (is_copied && user == CONTROLLER_MANAGER && sized::is_image(volume) && !sized::is_image(old)).then(|| {
         let mut spec = old.sub("spec").clone();
         spec.put("local", volume.at(&["spec", "local"]).clone());
@@ -272,8 +276,8 @@ mod tests {
         ] {
             let old = json!({"spec": {}, "metadata": {"annotations": {
                 "pv.kubernetes.io/provisioned-by": "keelson.dev/local-path",
-                sized::OPERATION: r#"{"id":"1","action":{"convert":{"class":"sized","capacity":1}}}"#,
-                sized::REPORT: json!({"outcome": outcome}).to_string(),
+                image::OPERATION: r#"{"id":"1","action":{"convert":{"class":"sized","capacity":1}}}"#,
+                image::REPORT: json!({"outcome": outcome}).to_string(),
             }}});
             let image = json!({"metadata": old["metadata"], "spec": {"local": {"fsType": "xfs"}}});
             assert_eq!(as_converted(user, &image, &old).is_some(), is_allowed, "{user} {outcome}");

@@ -11,6 +11,7 @@ use keelson_client::informer::Informer;
 use keelson_client::storage::{claim_behind, claim_of, volume_name};
 use keelson_objects::quantity::{Format, Quantity};
 use keelson_objects::storage::{PROVISIONED_BY, directories};
+use keelson_volume::standby;
 
 use crate::objects::meta;
 use crate::objects::slim::Pod;
@@ -48,6 +49,12 @@ pub fn bound_volume(
     claim: &PersistentVolumeClaim,
 ) -> Option<Arc<PersistentVolume>> {
     volumes.get("", volume_name(claim)?).filter(|volume| belongs_to(volume, claim))
+}
+
+/// Returns the loss that the claim allows an automatic failover, or why its annotations are invalid.
+pub fn max_data_loss(claim: &PersistentVolumeClaim) -> Result<Option<std::time::Duration>, String> {
+    let [request, limit] = [standby::REQUEST, standby::MAX_DATA_LOSS].map(|key| meta::annotation(&claim.metadata, key));
+    standby::max_data_loss(request, limit)
 }
 
 /// Returns true if the volume is a directory or an image of the built-in provisioner.

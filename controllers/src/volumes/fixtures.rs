@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use keelson_client::local_volumes::annotation_patch;
 use keelson_objects::patch::merge_patch;
 use keelson_objects::storage::{BIND_COMPLETED, PROVISIONED_BY, directories};
 use serde_json::{Value, json};
@@ -50,7 +51,7 @@ impl Cluster {
     }
 
     pub fn annotate(&mut self, name: &str, annotations: Value) {
-        self.patch(name, keelson_objects::storage::moves::patch(None, annotations));
+        self.patch(name, annotation_patch(None, annotations));
     }
 
     pub fn delete(&mut self, name: &str) {

@@ -2,12 +2,13 @@
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use keelson_client::informer::Informer;
-use keelson_client::local_volumes::{node_of, shape};
+use keelson_client::local_volumes::{node_of, shape, state_of};
 use keelson_client::snapshots::{VolumeSnapshot, VolumeSnapshotContent};
 use keelson_client::{Client, Error};
 use keelson_objects::storage::directories::{CREATE, NODE};
-use keelson_objects::storage::sized::{Action, Mode, PROVISIONER, Shape, Source, State};
-use keelson_objects::storage::{moves, snapshots};
+use keelson_objects::storage::sized::{Mode, PROVISIONER, Shape};
+use keelson_objects::storage::snapshots;
+use keelson_volume::image::{Action, Source};
 
 use crate::objects::meta;
 use crate::objects::storage::{is_local, quantity};
@@ -110,15 +111,9 @@ pub fn is_created(volume: &PersistentVolume) -> bool {
     meta::annotation(&volume.metadata, CREATE) != Some("true")
 }
 
-/// Returns true if a move of the volume is requested or under way.
-pub fn is_moving(volume: &PersistentVolume) -> bool {
-    let state = moves::State::of(&volume.metadata.annotations);
-    state.request.is_some() || state.current.is_some() || state.left_for().is_some()
-}
-
 /// Returns true if the volume has yet to copy the source. A released volume does not count, or it would hold up its namespace's deletion.
 pub fn needs(volume: &PersistentVolume, source: &Source) -> bool {
-    let state = State::of(&volume.metadata.annotations);
+    let state = state_of(volume).image;
     let rolls_back = match (state.operation.map(|operation| operation.action), source) {
         (Some(Action::RollBack { snapshot }), Source::Snapshot(id)) => snapshot == *id,
         _ => false,

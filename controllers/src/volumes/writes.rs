@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::ObjectReference;
 use keelson_client::events::EventRecorder;
+use keelson_client::local_volumes::annotation_patch;
 use keelson_client::{Client, DeleteOptions, Error, Object, Patch, Resource, reference};
-use keelson_objects::storage::moves;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -52,9 +52,9 @@ impl Write {
         Write::new(object, Verb::Patch(change))
     }
 
-    /// Sets annotations as [`moves::patch`] takes them.
+    /// Sets annotations as [`annotation_patch`] takes them.
     pub fn annotate<K: Object>(object: &K, annotations: Value) -> Write {
-        Write::patch(object, moves::patch(None, annotations))
+        Write::patch(object, annotation_patch(None, annotations))
     }
 
     /// Warns of a problem that the planner will find again until it is solved.

@@ -6,11 +6,9 @@ use std::time::Duration;
 use clap::Args;
 use futures::StreamExt as _;
 use keelson_objects::meta;
-use keelson_objects::storage::backups::{LAST_BACKUP, READ_BACK, RESTORING};
+use keelson_objects::storage::backups::{LAST_BACKUP, READ_BACK};
 use keelson_objects::storage::directories::NODE;
-use keelson_objects::storage::moves::REQUEST;
-use keelson_objects::storage::sized::{self, Action};
-use keelson_standby::{FAILOVER, Summary};
+use keelson_volume::{Summary, Volume};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -71,7 +69,7 @@ pub(crate) async fn claims(remote: &Remote, namespace: &str) -> Result<Vec<Claim
     let volumes: List = remote.get("/api/v1/persistentvolumes").await.unwrap_or_default();
     let volumes: HashMap<_, _> =
         volumes.items.iter().filter_map(|it| Some((it["spec"]["claimRef"]["uid"].as_str()?, it))).collect();
-    let has_standbys = volumes.values().any(|volume| meta::label(volume, keelson_standby::NODE).is_some());
+    let has_standbys = volumes.values().any(|volume| meta::label(volume, keelson_volume::standby::NODE).is_some());
     let known: List =
         if has_standbys { remote.get("/api/v1/nodes").await.unwrap_or_default() } else { List::default() };
     let find_node = |name: &str| known.items.iter().find(|node| meta::name(node) == name).cloned();
@@ -107,16 +105,8 @@ pub(crate) async fn claims(remote: &Remote, namespace: &str) -> Result<Vec<Claim
 
 /// Returns what is being done to the claim's volume, or else the claim's phase.
 fn status<'a>(claim: &'a Value, volume: &Value) -> &'a str {
-    let image = sized::State::of_value(volume);
-    match image.operation.map(|operation| operation.action) {
-        _ if meta::annotation(volume, RESTORING).is_some() => "Restoring",
-        _ if meta::annotation(volume, FAILOVER).is_some() => "FailingOver",
-        Some(Action::RollBack { .. }) => "RollingBack",
-        Some(Action::Convert { .. }) => "Converting",
-        None if meta::annotation(volume, REQUEST).is_some() => "Moving",
-        None if image.grow_to > image.report.grown => "Resizing",
-        None => claim["status"]["phase"].as_str().unwrap_or_default(),
-    }
+    let state = Volume::of_value(volume).states().find_map(keelson_volume::State::status);
+    state.or(claim["status"]["phase"].as_str()).unwrap_or_default()
 }
 
 /// Returns the bytes in each of a node's volumes by its name, and nothing if the node does not respond.
@@ -130,6 +120,10 @@ pub async fn volumes(common: &remote::Options) -> Result<()> {
     let row = |claim: Claim| {
         let [node, used, last_backup] = claim.cells();
         let class = claim.storage_class.unwrap_or(UNKNOWN.to_owned());
+        let protected = claim
+            .standby
+            .as_ref()
+            .map(|it| it.unprotected.as_ref().map_or("yes".to_owned(), |why| format!("no: {why}")));
         let standby = claim.standby.map(|it| if it.node.is_some() { it.to_string() } else { "no node".to_owned() });
         [
             claim.namespace,
@@ -142,10 +136,22 @@ pub async fn volumes(common: &remote::Options) -> Result<()> {
             class,
             standby.unwrap_or(UNKNOWN.to_owned()),
             claim.read_back.as_deref().map_or(UNKNOWN.to_owned(), when::shown),
+            protected.unwrap_or(UNKNOWN.to_owned()),
         ]
     };
-    let heading =
-        ["NAMESPACE", "CLAIM", "STATUS", "NODE", "USED", "REQUESTED", "LAST BACKUP", "CLASS", "STANDBY", "READ BACK"];
+    let heading = [
+        "NAMESPACE",
+        "CLAIM",
+        "STATUS",
+        "NODE",
+        "USED",
+        "REQUESTED",
+        "LAST BACKUP",
+        "CLASS",
+        "STANDBY",
+        "READ BACK",
+        "PROTECTED",
+    ];
     match common.output {
         Format::Json => output::json(&json!({ "claims": claims })),
         Format::Text => output::lines(output::table(heading, claims.into_iter().map(row))),

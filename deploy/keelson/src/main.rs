@@ -280,6 +280,8 @@ async fn act(action: Action) -> Result<()> {
                     "restore on a server; or to make this machine one, first type: keelson down --purge",
                 )?;
             }
+            // Only this process reads the backup, so the end of its terminal must not end it.
+            let _hangups = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::hangup());
             backup::restore(&layout, &options, Box::pin(up::up(&layout, up::Options::of_binaries(None)))).await
         }
         Action::Images(it) => {

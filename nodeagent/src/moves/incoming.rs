@@ -3,9 +3,8 @@
 use std::io;
 
 use k8s_openapi::api::core::v1::PersistentVolume;
-use keelson_client::local_volumes::{image_mode, node_of};
+use keelson_client::local_volumes::{image_mode, node_of, state_of};
 use keelson_copier::frame;
-use keelson_objects::storage::moves::State;
 use nodeagent_host::machine::pressure::Readings;
 use nodeagent_host::untrusted::{FILE_SYSTEM_TIMEOUT, blocking, blocking_within, remove_tree};
 use nodeagent_pods::context::Context;
@@ -35,7 +34,7 @@ pub async fn authorize(context: &Context, caller: &str, name: &str, id: &str) ->
 }
 
 fn is_expected(volume: &PersistentVolume, from: &str, to: &str, id: &str) -> bool {
-    let current = State::of(&volume.metadata.annotations).current;
+    let current = state_of(volume).moves.current;
     node_of(volume) == Some(from) && current.is_some_and(|current| current.to == to && current.id == id)
 }
 

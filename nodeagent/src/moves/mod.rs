@@ -1,4 +1,4 @@
-//! The agent's part in moves of local volumes. [`keelson_objects::storage::moves`] describes the whole protocol.
+//! The agent's part in moves of local volumes. [`keelson_volume::moves`] describes the whole protocol.
 
 mod incoming;
 mod link;
@@ -11,9 +11,9 @@ use std::time::Duration;
 use futures::FutureExt as _;
 pub use incoming::{authorize, start_receiver};
 use k8s_openapi::api::core::v1::PersistentVolume;
-use keelson_client::local_volumes::annotate;
-use keelson_objects::storage::moves::{REPORT, Report, State};
+use keelson_client::local_volumes::{annotate, state_of};
 use keelson_process::{BoxError, supervised};
+use keelson_volume::moves::{REPORT, Report, State};
 pub use link::{METADATA, Uplink};
 use nodeagent_host::untrusted::{FILE_SYSTEM_TIMEOUT, blocking, blocking_within};
 use nodeagent_volumes::moves::{Departure, Transit};
@@ -39,7 +39,7 @@ async fn follow(mover: &Arc<Mover>) {
         let (mut ended, mut is_settled) = (std::mem::take(&mut senders), true);
         let own = Vec::from_iter(mover.volumes.store().values().cloned());
         for volume in own {
-            let state = State::of(&volume.metadata.annotations);
+            let state = state_of(&volume).moves;
             match settle(mover, &volume, &state).await {
                 Ok(true) => continue,
                 Ok(false) => {}
@@ -89,11 +89,10 @@ async fn settle(mover: &Mover, volume: &Arc<PersistentVolume>, state: &State) ->
 
 /// Removes old and unfinished copies at the start, and after each change of a volume that moves or has moved.
 async fn sweep(mover: &Mover) {
-    let mut changes = mover.volumes.subscribe_to(|volume| State::of(&volume.metadata.annotations) != State::default());
+    let mut changes = mover.volumes.subscribe_to(|volume| state_of(volume).moves != State::default());
     loop {
         let (pool, volumes) = (mover.context.images().pool, mover.volumes.clone());
-        let generation_of =
-            move |name: &str| Some(State::of(&volumes.get("", name)?.metadata.annotations).generation());
+        let generation_of = move |name: &str| Some(state_of(&*volumes.get("", name)?).generation());
         let sweep = move || Transit::all(&pool)?.iter().try_for_each(|transit| transit.sweep(&generation_of));
         if let Err(error) = blocking(sweep).await.flatten() {
             tracing::warn!(%error, "cannot remove an old copy of a volume");

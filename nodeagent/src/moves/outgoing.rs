@@ -1,16 +1,17 @@
 //! Sends one volume to another node: while its pods run, and once more when they have ended.
 
+use std::fs::File;
 use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use keelson_client::informer::Informer;
-use keelson_client::local_volumes::{annotate, image_mode};
+use keelson_client::local_volumes::{annotate, image_mode, state_of};
 use keelson_copier::frame;
-use keelson_objects::storage::moves::{Move, REPORT, Report, Stage, State};
 use keelson_process::supervision::caught;
 use keelson_process::{Backoff, BoxError};
-use keelson_standby::primary::{Duty, duty};
+use keelson_volume::moves::{Move, REPORT, Report, Stage, State};
+use keelson_volume::primary::{Duty, duty};
 use nodeagent_host::untrusted::blocking;
 use nodeagent_pods::context::Context;
 use nodeagent_pods::dispatcher::Directory;
@@ -18,6 +19,7 @@ use nodeagent_resources::volumes::directories::Directories;
 use nodeagent_resources::volumes::provision::Fence;
 use nodeagent_resources::volumes::standbys::group_of;
 use nodeagent_volumes::moves::{ARGUMENT, Command, Departure, Role};
+use nodeagent_volumes::standby::pin_version;
 use serde_json::json;
 use tokio::net::UnixStream;
 use tokio::sync::watch;
@@ -77,7 +79,7 @@ impl Transfer {
     /// Returns the volume's present state, as long as this is its move.
     fn latest(&self) -> Option<(Arc<PersistentVolume>, State)> {
         let volume = self.mover.volumes.get("", &self.name)?;
-        let state = State::of(&volume.metadata.annotations);
+        let state = state_of(&volume).moves;
         (state.current.as_ref()?.id == self.current.id && state.left_for().is_none()).then_some((volume, state))
     }
 
@@ -169,29 +171,27 @@ impl Transfer {
         let Copier { process: _process, peer, mut control } = Copier::start(ARGUMENT, context)?;
         // Each attempt has its own generation, so the copy of an earlier one is never taken for this one's.
         let now = jiff::Timestamp::now().as_microsecond().unsigned_abs();
-        let generation = State::of(&volume.metadata.annotations)
-            .generation()
-            .saturating_add(1 + u64::from(rand::random::<u16>()))
-            .max(now);
-        let fence = tokio::select! {
+        let generation =
+            state_of(&volume).moves.generation().saturating_add(1 + u64::from(rand::random::<u16>())).max(now);
+        let guards = tokio::select! {
             biased;
             copied = self.copy(&mut control, generation) => copied?,
             Err(error) = uplink.relay(peer, &target, [&self.name, &self.current.id]) => return Err(error),
         };
         let (directories, provision) = (directories.clone(), context.provision.clone());
         let departure = Departure { generation, to: self.current.to.clone() };
-        // The thread outlives a cancellation, so it holds the fence and tells of the outcome.
+        // The thread outlives a cancellation, so it holds the guards and tells of the outcome.
         let commit = move || {
             let left = directories.leave(&volume, &departure);
-            drop(fence);
+            drop(guards);
             provision.departed.notify_one();
             left
         };
         Ok(blocking(commit).await??)
     }
 
-    /// Returns when the target has all of the volume, with the fence that keeps it from changing here.
-    async fn copy(&self, control: &mut UnixStream, generation: u64) -> Result<Fence, BoxError> {
+    /// Returns when the target has all of the volume, with the guards that keep it and its version from changing here.
+    async fn copy(&self, control: &mut UnixStream, generation: u64) -> Result<(Fence, Option<File>), BoxError> {
         let is_image = image_mode(&self.volume).is_some();
         frame::send(&mut *control, &Role::Send { name: self.name.clone(), is_image }, &[]).await?;
         let mut last = Duration::MAX;
@@ -208,13 +208,16 @@ impl Transfer {
                 Err(_) => last = self.command(control, Command::Pass).await?,
             }
         };
-        if is_image {
-            let (images, name) = (self.mover.context.images(), self.name.clone());
-            blocking(move || images.flush(&name).and_then(|()| images.detach(&name))).await??;
-        }
+        let (images, name) = (self.mover.context.images(), self.name.clone());
+        let close = move || {
+            images.flush(&name)?;
+            images.detach(&name)?;
+            pin_version(&images, &name)
+        };
+        let pin = if is_image { Some(blocking(close).await??) } else { None };
         let took = self.command(control, Command::Finish(generation)).await?;
         tracing::info!(volume = self.name, to = self.current.to, last_pass_ms = took.as_millis(), "copied a volume");
-        Ok(fence)
+        Ok((fence, pin))
     }
 
     /// Has the sender carry out a command, and returns how long that took.

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use keelson_objects::storage::directories::{CONFIRMS, FOLDER};
-use keelson_objects::storage::moves::CAPABLE;
+use keelson_volume::moves::CAPABLE;
 use nodeagent_host::machine::readings::Machine;
 use nodeagent_host::machine::thresholds::Thresholds;
 use nodeagent_host::resources::quantity_milli;
@@ -139,7 +139,7 @@ pub fn describe_node(
             (FOLDER.to_owned(), directories.folder().display().to_string()),
             (CAPABLE.to_owned(), "true".to_owned()),
             (keelson_images::protocol::CAPABLE.to_owned(), "true".to_owned()),
-            (keelson_standby::CAPABLE.to_owned(), "true".to_owned()),
+            (keelson_volume::standby::CAPABLE.to_owned(), "true".to_owned()),
             (keelson_fencing::CAPABLE.to_owned(), fencing_capability(options)?.to_owned()),
             (CONFIRMS.to_owned(), "true".to_owned()),
             (ATTACHED_BY_CONTROLLER.to_owned(), "true".to_owned()),

@@ -4,11 +4,11 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::PersistentVolume;
-use keelson_client::local_volumes::image_mode;
+use keelson_client::local_volumes::{image_mode, state_of};
 use keelson_client::snapshots::VolumeSnapshotContent;
-use keelson_objects::storage::moves;
-use keelson_objects::storage::sized::{Action, Source, State};
 use keelson_objects::storage::snapshots::{FINALIZER, MAX_TOGETHER, SCHEDULED, TOGETHER};
+use keelson_volume::Activity;
+use keelson_volume::image::{Action, Source};
 use nodeagent_resources::volumes::provision;
 
 use crate::local_volumes::is_wanted;
@@ -74,27 +74,27 @@ pub fn jobs(
 }
 
 pub fn of_volume(volume: &PersistentVolume, converted: &[String]) -> Option<Job> {
-    let (name, state) = (volume.metadata.name.clone()?, State::of(&volume.metadata.annotations));
+    let (name, state) = (volume.metadata.name.clone()?, state_of(volume).image);
     if state.operation.is_some() {
         return state.outcome().is_none().then_some(Job::Operate(name));
     }
     if image_mode(volume).is_none() {
         return converted.contains(&name).then_some(Job::DropConversion(name));
     }
-    // The target of a move has allocated the present length.
-    if !is_wanted(volume) || moves::State::of(&volume.metadata.annotations).current.is_some() {
+    if !is_wanted(volume) {
         return None;
     }
     if provision::annotation(volume) == Some("true") {
         return state.source.map(|_| Job::Populate(name));
     }
+    state_of(volume).may_begin(Activity::Grow).ok()?;
     state.grow_to.filter(|wanted| state.report.grown < Some(*wanted)).map(|wanted| Job::Grow(name, wanted))
 }
 
 /// Returns true while a clone, or a snapshot that somebody has asked for, is yet to be made of this volume. A rollback waits for that.
 pub fn is_to_be_copied(name: &str, volumes: &[Arc<PersistentVolume>], contents: &[Arc<VolumeSnapshotContent>]) -> bool {
     let is_clone = |it: &Arc<PersistentVolume>| {
-        is_wanted(it) && State::of(&it.metadata.annotations).source == Some(Source::Volume(name.to_owned()))
+        is_wanted(it) && state_of(it).image.source == Some(Source::Volume(name.to_owned()))
     };
     let is_pending = |it: &Arc<VolumeSnapshotContent>| {
         let is_scheduled = it.metadata.labels.as_ref().is_some_and(|labels| labels.contains_key(SCHEDULED));
@@ -111,7 +111,7 @@ pub fn data_to_erase<'a>(deleted: &'a VolumeSnapshotContent, all: &[Arc<VolumeSn
 
 /// Returns the snapshot from which a volume is yet to be created, or to which it is rolled back.
 fn needed_snapshot(volume: &PersistentVolume) -> Option<String> {
-    let state = State::of(&volume.metadata.annotations);
+    let state = state_of(volume).image;
     match (state.source, state.operation.map(|operation| operation.action)) {
         (Some(Source::Snapshot(snapshot)), _) | (_, Some(Action::RollBack { snapshot })) if is_wanted(volume) => {
             Some(snapshot)
@@ -154,9 +154,11 @@ fn of_content(
 
 #[cfg(test)]
 mod tests {
+    use keelson_client::local_volumes::annotation_patch;
     use keelson_objects::storage::PROVISIONED_BY;
     use keelson_objects::storage::directories::{CREATE, PROVISIONER};
-    use keelson_objects::storage::sized::{GROW_TO, OPERATION, REPORT, SOURCE};
+    use keelson_volume::image::{GROW_TO, OPERATION, REPORT, SOURCE};
+    use keelson_volume::moves;
     use serde_json::{from_value, json};
 
     use super::*;
@@ -174,7 +176,7 @@ mod tests {
             (json!({OPERATION: rollback, REPORT: {"outcome": {"id": "1"}}}), None),
         ] {
             annotations[PROVISIONED_BY] = PROVISIONER.into();
-            let mut volume = moves::patch(None, annotations);
+            let mut volume = annotation_patch(None, annotations);
             (volume["metadata"]["name"], volume["spec"]) =
                 ("v".into(), json!({"local": {"path": "/v", "fsType": "xfs"}}));
             assert_eq!(of_volume(&from_value(volume.clone()).unwrap(), &[name()]), expected, "{volume}");

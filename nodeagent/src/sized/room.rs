@@ -10,10 +10,10 @@ use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume};
-use keelson_client::local_volumes::shape;
+use keelson_client::local_volumes::{shape, state_of};
 use keelson_client::snapshots::VolumeSnapshotContent;
 use keelson_client::{Patch, reference};
-use keelson_objects::storage::sized::{ROOM, Room, State};
+use keelson_objects::storage::sized::{ROOM, Room};
 use keelson_objects::storage::snapshots::{GIVEN_UP, SCHEDULED};
 use keelson_process::BoxError;
 use nodeagent_host::machine::pressure::Readings;
@@ -138,10 +138,7 @@ impl Watcher {
     fn lack(&self, volume: &PersistentVolume) -> Option<u64> {
         let shape = shape(volume).filter(|_| is_wanted(volume))?;
         let first = (provision::annotation(volume) == Some("true")).then_some(shape.capacity);
-        shape
-            .mode
-            .image_bytes(State::of(&volume.metadata.annotations).grow_to.or(first)?)
-            .checked_sub(self.length(volume))
+        shape.mode.image_bytes(state_of(volume).image.grow_to.or(first)?).checked_sub(self.length(volume))
     }
 
     async fn make_room(

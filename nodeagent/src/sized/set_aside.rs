@@ -8,8 +8,9 @@ use keelson_client::snapshots::VolumeSnapshotContent;
 use keelson_objects::storage::sized::FILE_SYSTEM;
 use keelson_objects::storage::{PROVISIONED_BY, directories};
 use keelson_process::BoxError;
-use keelson_standby::primary::must_set_aside;
-use keelson_standby::{SET_ASIDE, SetAside, annotation};
+use keelson_volume::annotation;
+use keelson_volume::primary::must_set_aside;
+use keelson_volume::standby::{SET_ASIDE, SetAside};
 use nodeagent_resources::volumes::standbys::fetch;
 use nodeagent_volumes::standby::{Copies, set_aside};
 use serde_json::json;
@@ -24,7 +25,7 @@ const MAX_POLLS: usize = 120;
 /// Does nothing for another kind of content, or if it was done before.
 pub async fn if_ordered(shared: &Shared, content: &VolumeSnapshotContent) -> Result<(), BoxError> {
     let order = annotation::<SetAside>(&content.metadata.annotations, SET_ASIDE);
-    let Some((order, id)) = order.zip(content.id()).filter(|_| content.status.ready_to_use != Some(true)) else {
+    let Some((order, id)) = order.zip(content.id()) else {
         return Ok(());
     };
     // The PersistentVolume may be gone, and the pods' links are found by its name and its kind alone.

@@ -5,12 +5,12 @@ use std::time::Duration;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use keelson_client::Patch;
-use keelson_client::local_volumes::capacity_bytes;
+use keelson_client::local_volumes::{capacity_bytes, state_of};
 use keelson_client::snapshots::VolumeSnapshotContent;
 use keelson_copier::frame;
-use keelson_objects::storage::sized::State;
 use keelson_objects::storage::snapshots::{FINALIZER, handle};
 use keelson_process::BoxError;
+use keelson_volume::Activity;
 use nodeagent_volumes::sized::Slot;
 use nodeagent_volumes::sized::snapshots::{ARGUMENT, Facts, Order, Reply, facts};
 use serde_json::{Value, json};
@@ -31,8 +31,10 @@ pub async fn take(shared: &Shared, wanted: &[(&str, &str)]) -> Result<Duration, 
     let (_permit, mut orders) = (COPIERS.acquire().await?, Vec::new());
     for &(volume, id) in wanted {
         let found = shared.fetch(volume).await?;
+        let state = state_of(&found);
+        state.may_begin(Activity::Snapshot).map_err(|other| format!("the volume is {other}"))?;
         // A volume that waits for a rollback is given to no pod, and yet this snapshot has to come first.
-        if State::of(&found.metadata.annotations).operation.is_none() {
+        if keelson_volume::primary::may_mount(&state).is_ok() {
             shared.provide(volume).await?;
         }
         orders.push(Order { volume: volume.to_owned(), capacity: capacity_bytes(&found), id: id.to_owned() });
@@ -80,6 +82,10 @@ pub async fn check(shared: &Shared, name: &str) -> Result<(), BoxError> {
     shared.nodes.get("", &shared.context.node.name).ok_or("the node is not registered")?;
     let api = shared.context.client.all::<VolumeSnapshotContent>();
     let content = api.get(name).await?;
+    // A disk that has gone back in time has the volume's image again, in place of this snapshot.
+    if let Err(error) = set_aside::if_ordered(shared, &content).await {
+        tracing::warn!(snapshot = name, %error, "cannot set an old image aside");
+    }
     let status = match shared.on_disk("", |images, _| images.snapshots()).await {
         Ok(ids) if ids.iter().any(|id| content.id() == Some(id)) => json!({"readyToUse": true, "error": null}),
         Ok(_) => unready(MISSING),

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::PersistentVolume;
 use keelson_client::Patch;
-use keelson_client::local_volumes::shape;
+use keelson_client::local_volumes::{shape, state_of};
 use keelson_copier::frame;
-use keelson_objects::storage::moves;
-use keelson_objects::storage::sized::{Action, Operation, Outcome, REPORT, Report, Shape, Source, State};
+use keelson_objects::storage::sized::Shape;
 use keelson_process::BoxError;
+use keelson_volume::image::{Action, Operation, Outcome, REPORT, Report, Source};
 use nodeagent_host::untrusted::blocking;
 use nodeagent_pods::state_file;
 use nodeagent_resources::volumes::provision::Fence;
@@ -32,7 +32,7 @@ const STOP_GRACE: Duration = Duration::from_secs(2);
 const NO_IMAGE: &str = "the volume is not of the class sized";
 
 async fn report(shared: &Shared, volume: &PersistentVolume, change: impl FnOnce(&mut Report)) -> Result<(), BoxError> {
-    let mut report = State::of(&volume.metadata.annotations).report;
+    let mut report = state_of(volume).image.report;
     change(&mut report);
     let metadata = json!({"uid": volume.metadata.uid, "annotations": {REPORT: json!(report).to_string()}});
     let (name, patch) =
@@ -51,7 +51,7 @@ pub async fn grow(shared: &Shared, name: &str, capacity: u64) -> Result<(), BoxE
 pub async fn populate(shared: &Shared, name: &str) -> Result<(), BoxError> {
     let volume = shared.fetch(name).await?;
     let Some(Job::Populate(_)) = plan::of_volume(&volume, &[]) else { return Ok(()) };
-    let (shape, source) = shape(&volume).zip(State::of(&volume.metadata.annotations).source).ok_or(NO_IMAGE)?;
+    let (shape, source) = shape(&volume).zip(state_of(&volume).image.source).ok_or(NO_IMAGE)?;
     let (directories, own) = (shared.context.directories(), volume.clone());
     // Restored objects can show a volume as new that has been used, or has left.
     if shared
@@ -75,9 +75,8 @@ pub async fn populate(shared: &Shared, name: &str) -> Result<(), BoxError> {
 
 /// Carries out the volume's operation when its pods have ended, unless it is cancelled first.
 pub async fn operate(shared: &Shared, name: &str) -> Result<(), BoxError> {
-    let pending = |volume: &PersistentVolume| {
-        Some(State::of(&volume.metadata.annotations)).filter(|it| it.outcome().is_none())?.operation
-    };
+    let pending =
+        |volume: &PersistentVolume| Some(state_of(volume).image).filter(|it| it.outcome().is_none())?.operation;
     let Some(volume) = shared.volumes.get("", name) else { return Ok(()) };
     let Some(operation) = pending(&volume) else { return Ok(()) };
     let is_pending = |volume: &PersistentVolume| pending(volume).as_ref() == Some(&operation);
@@ -115,9 +114,8 @@ async fn act(
     fence: Fence,
 ) -> Result<(), BoxError> {
     let name = volume.metadata.name.clone().unwrap_or_default();
-    if moves::State::of(&volume.metadata.annotations).current.is_some() {
-        return Err("the volume is moving to another node".into());
-    }
+    let state = state_of(volume);
+    state.operation().map_or(Ok(()), |own| state.may_go_on(own)).map_err(|other| format!("the volume is {other}"))?;
     match (action, shape(volume)) {
         (Action::RollBack { snapshot }, Some(shape)) => {
             // The thread outlives a cancellation, so it holds the fence.

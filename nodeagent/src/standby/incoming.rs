@@ -2,11 +2,12 @@
 
 use std::io;
 
+use keelson_client::local_volumes::state_of;
 use keelson_copier::frame;
 use keelson_objects::storage::sized::Shape;
-use keelson_standby::replica::{self, Grant, Proof};
+use keelson_volume::replica::{self, Grant, Proof};
 use nodeagent_pods::context::Context;
-use nodeagent_resources::volumes::standbys::{fetch, largest_shape, state};
+use nodeagent_resources::volumes::standbys::{fetch, largest_shape};
 use nodeagent_volumes::standby::{ARGUMENT, Role};
 use tokio::net::UnixStream;
 use tokio::sync::Semaphore;
@@ -27,9 +28,9 @@ pub async fn authorize(context: &Context, caller: &str, leader: &str, id: &str) 
     let unavailable = |error: keelson_client::Error| Status::unavailable(error.to_string());
     let leader = fetch(&context.client, leader).await.map_err(unavailable)?.ok_or_else(denied)?;
     let (mut group, mut shapes) = (Vec::new(), Vec::new());
-    for name in state(&leader).members() {
+    for name in state_of(&leader).members() {
         let member = fetch(&context.client, name).await.map_err(unavailable)?.ok_or_else(denied)?;
-        group.push(state(&member));
+        group.push(state_of(&member));
         shapes.push(largest_shape(&member).ok_or_else(denied)?);
     }
     let grants = replica::authorize(&group, caller, &context.node.name, id).ok_or_else(denied)?;

@@ -1,5 +1,6 @@
-//! The agent's part in standby copies. [`keelson_standby`] describes the whole protocol, and takes the decisions.
+//! The agent's part in standby copies. [`keelson_volume::standby`] describes the whole protocol, and takes the decisions.
 
+mod faults;
 mod incoming;
 mod outgoing;
 mod reports;
@@ -17,6 +18,7 @@ pub async fn run(mover: Arc<Mover>) {
         let watched = std::sync::OnceLock::new();
         tokio::join!(
             supervised!("standby-updates", outgoing::run(&mover)),
+            supervised!("volume-faults", faults::run(&mover)),
             supervised!("standby-reports", reports::run(&mover, &watched))
         );
     }

@@ -5,15 +5,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
+use keelson_client::local_volumes::state_of;
 use keelson_copier::frame;
-use keelson_objects::storage::moves::Stage;
 use keelson_process::supervision::caught;
 use keelson_process::{Backoff, BoxError};
-use keelson_standby::primary::{Duty, duty};
-use keelson_standby::{Pair, Volume, next_generation};
+use keelson_volume::moves::Stage;
+use keelson_volume::primary::{Duty, duty};
+use keelson_volume::standby::Pair;
+use keelson_volume::{Volume, next_generation};
 use nodeagent_host::untrusted::blocking;
 use nodeagent_resources::volumes::provision::Fence;
-use nodeagent_resources::volumes::standbys::{group_of, state};
+use nodeagent_resources::volumes::standbys::group_of;
 use nodeagent_volumes::agent::Request;
 use nodeagent_volumes::standby::{ARGUMENT, Command, Notice, Role, hand_over};
 use serde::Deserialize;
@@ -47,7 +49,7 @@ pub async fn run(mover: &Arc<Mover>) {
     let (mut changes, mut running) = (mover.volumes.subscribe(), HashMap::new());
     loop {
         let mut ended = std::mem::take(&mut running);
-        for leader in mover.volumes.store().values().map(|volume| state(volume)).filter(Volume::is_leader) {
+        for leader in mover.volumes.store().values().map(|volume| state_of(volume)).filter(Volume::is_leader) {
             let group = group_of(&mover.volumes, &leader.name);
             let Some(pair) = duty(&group, &mover.context.node.name).and(leader.pair) else { continue };
             let key = (pair.id.clone(), Vec::from_iter(group.iter().map(Volume::settled_generation)));
@@ -218,8 +220,9 @@ impl Updater {
 
     /// Has the sender make one update, and pauses pods for it. Returns the bytes sent, or `None` if there was no snapshot.
     async fn update(&mut self, control: &mut UnixStream, handover: Option<u64>) -> Result<Option<u64>, BoxError> {
+        let generation = self.group().iter().map(Volume::generation).min().unwrap_or(0);
         // A sender that has ended has said why before.
-        let _ = frame::send(&mut *control, &Command { handover }, &[]).await;
+        let _ = frame::send(&mut *control, &Command { generation, handover }, &[]).await;
         let mut paused_at = Instant::now();
         loop {
             let next =

@@ -7,16 +7,17 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolume;
+use keelson_client::ListOptions;
 use keelson_client::informer::{Informer, InformerOptions};
-use keelson_client::local_volumes::annotate;
+use keelson_client::local_volumes::{annotate, state_of};
 use keelson_client::storage::claim_of;
 use keelson_process::BoxError;
 use keelson_process::metrics::Gauges;
-use keelson_standby::replica::{self, Holding};
-use keelson_standby::{NODE, REPORT};
+use keelson_volume::replica::{self, Holding};
+use keelson_volume::standby::{NODE, REPORT};
 use nodeagent_host::untrusted::blocking_within;
 use nodeagent_pods::context::Context;
-use nodeagent_resources::volumes::standbys::{Incoming, fetch, group_of, state};
+use nodeagent_resources::volumes::standbys::{Incoming, fetch, group_of};
 use nodeagent_volumes::kernel::boot_time;
 use nodeagent_volumes::standby::Copies;
 use serde_json::json;
@@ -54,10 +55,15 @@ fn session(context: &Context, name: &str) -> Incoming {
 /// The watch in `watched` outlives a restart of this loop. A node that has never been a standby does not open it.
 pub async fn run(mover: &Mover, watched: &OnceLock<Informer<PersistentVolume>>) {
     let (context, standbys) = (&mover.context, &mover.context.provision.standbys);
+    let selector = format!("{NODE}={}", context.node.name);
     if matches!(on_disk(context, "", |copies, _| copies.names()).await, Ok(None)) {
-        standbys.changed.notified().await;
+        // After a change of the disk, volumes still have the reports on the old one's copies.
+        let paired = context.client.all::<PersistentVolume>().list(&ListOptions::labels(selector.clone())).await;
+        if paired.is_ok_and(|paired| paired.items.is_empty()) {
+            standbys.changed.notified().await;
+        }
     }
-    let own = InformerOptions::default().labels(format!("{NODE}={}", context.node.name));
+    let own = InformerOptions::default().labels(selector);
     let volumes = watched.get_or_init(|| Informer::start(&context.client, own, &context.process.shutdown));
     let (mut changes, mut left_over) = (volumes.subscribe(), HashMap::new());
     while volumes.synced().await {
@@ -89,8 +95,11 @@ async fn report(
     volumes: &Informer<PersistentVolume>,
     object: &PersistentVolume,
 ) -> Result<Option<f64>, BoxError> {
-    let volume = state(object);
-    let found = on_disk(context, &volume.name, |copies, name| copies.holding(name)).await?;
+    let volume = state_of(object);
+    let read = |copies: Copies<'_>, name: &str| {
+        if copies.0.pool.has_failed() { Ok(Holding::default()) } else { copies.holding(name) }
+    };
+    let found = on_disk(context, &volume.name, read).await?;
     let (holding, now) = (Holding { proof: session(context, &volume.name).proof, ..found }, boot_time());
     let mut report = replica::report(&volume, &holding, now);
     if let Some(failover) = replica::awaited(&volume).cloned() {
@@ -128,7 +137,7 @@ async fn sweep(
     for name in names.into_iter().filter(|name| volumes.get("", name).is_none()) {
         // A primary that has died after a handover leaves its session open, and the copy locked.
         let Incoming { over, generation, .. } = session(context, &name);
-        if mover.volumes.get("", &name).is_some_and(|own| state(&own).generation() > generation) {
+        if mover.volumes.get("", &name).is_some_and(|own| state_of(&own).generation() > generation) {
             over.cancel();
         }
         let mut due = before.get(&name).copied().unwrap_or(Instant::now() + ERASE_AFTER);
@@ -144,7 +153,7 @@ async fn sweep(
 }
 
 async fn erase(context: &Context, name: &str) -> Result<(), BoxError> {
-    let volume = state(&fetch(&context.client, name).await?.unwrap_or_default());
+    let volume = state_of(&fetch(&context.client, name).await?.unwrap_or_default());
     let has_image = on_disk(context, name, |copies, name| copies.0.has_volume(name)).await?;
     // A primary without its image is handing over, or has yet to activate this very copy.
     if volume.standby() == Some(&context.node.name) || (volume.node == context.node.name && !has_image) {

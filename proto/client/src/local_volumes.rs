@@ -1,11 +1,14 @@
-//! Where a local volume is, and how its node is reached. Internal to Keelson.
+//! Where a local volume is, what state it is in, and how its node is reached. Internal to Keelson.
 
 use std::net::{IpAddr, SocketAddr};
 
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, VolumeNodeAffinity};
+use keelson_objects::fencing::Fence;
+use keelson_objects::storage::PROVISIONED_BY;
 use keelson_objects::storage::directories::{FOLDER, NODE};
 use keelson_objects::storage::sized::{self, Mode, Shape};
-use keelson_objects::storage::{PROVISIONED_BY, moves};
+use keelson_volume::Volume;
+use keelson_volume::failover::Health;
 use serde_json::{Value, json};
 
 use crate::{Client, Error, Patch};
@@ -15,6 +18,23 @@ const HOSTNAME: &str = "kubernetes.io/hostname";
 /// Returns the node on whose disk the volume is.
 pub fn node_of(volume: &PersistentVolume) -> Option<&str> {
     volume.metadata.labels.as_ref()?.get(NODE).map(String::as_str)
+}
+
+pub fn state_of(volume: &PersistentVolume) -> Volume {
+    let metadata = &volume.metadata;
+    Volume::new(metadata.name.as_deref(), metadata.uid.as_deref(), node_of(volume), &metadata.annotations)
+}
+
+/// Returns how a volume's primary or standby is. It takes `None` for a Node that is gone.
+pub fn health(node: Option<&Node>) -> Health {
+    let Some(node) = node else { return Health::NotReady };
+    let mut conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    match conditions.find(|it| it.type_ == "Ready").map(|it| it.status.as_str()) {
+        _ if Fence::of(&node.metadata.annotations).is_some_and(|fence| fence.stopped) => Health::Fenced,
+        Some("True") => Health::Healthy,
+        Some("Unknown") => Health::Silent,
+        _ => Health::NotReady,
+    }
 }
 
 /// Returns the volume's mode if it is an image, as those of the class `sized` are.
@@ -56,13 +76,23 @@ pub fn agent_address(node: &Node) -> Option<SocketAddr> {
     Some(SocketAddr::new(address(node)?, u16::try_from(port).ok()?))
 }
 
-/// Sets annotations as [`moves::patch`] takes them. Fails with a conflict if the volume has changed.
+/// Returns a merge patch of an object at this resourceVersion that sets the annotations. An object becomes JSON text, and null removes.
+pub fn annotation_patch(resource_version: Option<&str>, mut annotations: Value) -> Value {
+    for value in annotations.as_object_mut().into_iter().flat_map(|all| all.values_mut()) {
+        if value.is_object() {
+            *value = value.to_string().into();
+        }
+    }
+    json!({"metadata": {"resourceVersion": resource_version, "annotations": annotations}})
+}
+
+/// Sets annotations as [`annotation_patch`] takes them. Fails with a conflict if the volume has changed.
 #[keelson_process::boxed]
 pub async fn annotate(
     client: &Client,
     volume: &PersistentVolume,
     annotations: Value,
 ) -> Result<PersistentVolume, Error> {
-    let patch = Patch::Merge(moves::patch(volume.metadata.resource_version.as_deref(), annotations));
+    let patch = Patch::Merge(annotation_patch(volume.metadata.resource_version.as_deref(), annotations));
     client.all().patch(volume.metadata.name.as_deref().unwrap_or_default(), &patch).await
 }

@@ -7,6 +7,8 @@ use serde::{Deserialize, Serialize};
 
 /// On a node that has needed a lease: the [`Voters`].
 pub const VOTERS: &str = "keelson.dev/voters";
+/// On a node with fenced pods, while the voters that respond would be no quorum without its machine.
+pub const NEEDED_FOR_QUORUM: &str = "keelson.dev/needed-for-quorum";
 /// With fewer, the loss of any one would stop all fenced pods, and nothing could replace them.
 const MIN_VOTERS: usize = 3;
 
@@ -35,6 +37,11 @@ impl Voters {
 
 pub fn urls(membership: &Membership) -> impl Iterator<Item = String> {
     membership.sets.iter().flat_map(|set| &set.voters).map(|voter| voter.url.clone())
+}
+
+/// Returns true if the voters whose URL is among `those` are a quorum.
+pub fn is_quorum(membership: &Membership, those: impl Fn(&str) -> bool) -> bool {
+    membership.sets.iter().all(|set| set.voters.iter().filter(|voter| those(&voter.url)).count() > set.voters.len() / 2)
 }
 
 /// Returns the highest value that a quorum has reached. `value` takes a voter's ID.

@@ -35,6 +35,8 @@ pub struct Pod {
     pub is_listed: bool,
     /// The pod asks for fencing, has never started, and would no longer be scheduled to the node.
     pub is_stranded: bool,
+    /// The pod's volume would not fail over after a late fence, so that its successor could not start.
+    pub is_irreplaceable: bool,
 }
 
 /// Pods are named by their indexes.
@@ -87,9 +89,10 @@ pub fn plan(survey: &Survey<'_>, node: &Node<'_>, pods: &[Pod]) -> Vec<Step> {
 fn revocation(survey: &Survey<'_>, node: &Node<'_>, pods: &[Pod]) -> Option<Step> {
     let lease = survey.lease(node.name)?;
     let has_pods = pods.iter().any(|pod| pod.binding == Binding::Bound(lease));
+    let gains = has_pods && !pods.iter().any(|pod| pod.binding == Binding::Bound(lease) && pod.is_irreplaceable);
     let is_due = match survey.standing(node.name, lease)? {
         // This resets a machine with a watchdog, and so must not depend on its pods.
-        Standing::Current => node.is_abandoned && (has_pods || node.has_watchdog),
+        Standing::Current => node.is_abandoned && (gains || node.has_watchdog),
         _ => has_pods && node.is_survey_later,
     };
     is_due.then_some(Step::Revoke { epoch: lease.epoch })

@@ -15,7 +15,7 @@ use crate::{EXPIRY, LEASE, LeaseId, RESET_WAIT};
 const ID: LeaseId = LeaseId { cluster: 7, epoch: 0 };
 const NODE: Node<'_> =
     Node { name: "node", fence: None, is_abandoned: false, has_watchdog: false, is_survey_later: true };
-const POD: Pod = Pod { binding: Binding::Bound(ID), is_listed: false, is_stranded: false };
+const POD: Pod = Pod { binding: Binding::Bound(ID), is_listed: false, is_stranded: false, is_irreplaceable: false };
 
 fn membership(sets: &[&[u64]]) -> Membership {
     let voter = |&id| Voter { id, url: format!("https://127.0.0.{id}") };
@@ -101,6 +101,7 @@ fn a_node_that_renews_without_an_agent_loses_its_lease() {
     let node = |is_abandoned| Node { is_abandoned, ..NODE };
     assert_eq!(takeover::plan(&survey, &node(false), &[POD]), []);
     assert_eq!(takeover::plan(&survey, &node(true), &[POD]), [Step::Revoke { epoch: 0 }]);
+    assert_eq!(takeover::plan(&survey, &node(true), &[POD, Pod { is_irreplaceable: true, ..POD }]), []);
 }
 
 #[test]

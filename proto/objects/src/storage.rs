@@ -73,8 +73,6 @@ pub mod kept;
 #[doc(hidden)]
 pub mod loss;
 #[doc(hidden)]
-pub mod moves;
-#[doc(hidden)]
 pub mod sized;
 #[doc(hidden)]
 pub mod snapshots;

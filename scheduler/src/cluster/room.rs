@@ -4,10 +4,9 @@ use std::collections::{HashMap, HashSet};
 
 use k8s_openapi::api::core::v1::PersistentVolume;
 use keelson_client::ObjectKey;
-use keelson_client::local_volumes::{node_of, shape};
-use keelson_objects::storage::moves;
-use keelson_objects::storage::sized::{self, Action, Mode};
-use keelson_standby::{PAIR, Pair, annotation};
+use keelson_client::local_volumes::{node_of, shape, state_of};
+use keelson_objects::storage::sized::Mode;
+use keelson_volume::image::Action;
 
 /// An index by node, so that the evaluation of one node does not read the volumes of the others.
 #[derive(Default)]
@@ -66,7 +65,7 @@ impl Bookings {
 
 /// Returns the length that the volume's image has after a pending growth or conversion, or `None` if it has no image.
 pub(crate) fn image_bytes(volume: &PersistentVolume) -> Option<u64> {
-    let state = sized::State::of(&volume.metadata.annotations);
+    let state = state_of(volume).image;
     match (shape(volume), state.operation.map(|operation| operation.action)) {
         (Some(shape), _) => Some(shape.mode.image_bytes(shape.capacity.max(state.grow_to.unwrap_or_default()))),
         (None, Some(Action::Convert { capacity, .. })) => Some(Mode::Filesystem.image_bytes(capacity)),
@@ -81,9 +80,7 @@ fn bytes_by_node(volume: &PersistentVolume) -> Vec<(String, u64)> {
     let policy = volume.spec.as_ref().and_then(|spec| spec.persistent_volume_reclaim_policy.as_deref());
     let is_only_kept = phase == Some("Released") && policy == Some("Delete");
     let Some(bytes) = image_bytes(volume).filter(|_| !is_only_kept) else { return Vec::new() };
-    let state = moves::State::of(&volume.metadata.annotations);
-    let target = state.left_for().or(state.current.as_ref().map(|current| current.to.as_str()));
-    let pair = annotation::<Pair>(&volume.metadata.annotations, PAIR);
-    let standby = pair.as_ref().map(|pair| pair.node.as_str());
-    node_of(volume).into_iter().chain(target).chain(standby).map(|node| (node.to_owned(), bytes)).collect()
+    let state = state_of(volume);
+    let target = state.moves.left_for().or(state.moves.current.as_ref().map(|current| current.to.as_str()));
+    node_of(volume).into_iter().chain(target).chain(state.standby()).map(|node| (node.to_owned(), bytes)).collect()
 }

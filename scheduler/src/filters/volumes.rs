@@ -5,12 +5,12 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, TopologySelectorTerm};
+use keelson_client::local_volumes::state_of;
 use keelson_client::storage::{
     best_match, class_of_claim, is_bound, is_reachable, request, volume_name, waits_for_consumer,
 };
 use keelson_client::{Cached, ObjectKey};
-use keelson_objects::storage::moves;
-use keelson_objects::storage::sized::{self, Action, Room, SOURCE_NODE};
+use keelson_objects::storage::sized::{Room, SOURCE_NODE};
 
 use super::{Plugin, Rejection};
 use crate::cluster::{ClusterState, NodeInfo, PodInfo};
@@ -88,8 +88,8 @@ pub(super) fn prepare(cluster: &ClusterState, pod: &PodInfo) -> Result<Prepared,
         }
         if is_bound(claim) {
             let volume = volume_name(claim).and_then(|volume| cluster.storage.volume(volume));
-            if let Some(activity) = volume.and_then(|volume| exclusive_activity(volume)) {
-                return refuse(format!("the volume of persistentvolumeclaim {name:?} is {activity}"));
+            if let Some(state) = volume.and_then(|volume| state_of(volume).hold()) {
+                return refuse(format!("the volume of persistentvolumeclaim {name:?} is {state}"));
             }
             prepared.bound.push(volume.cloned());
             continue;
@@ -110,17 +110,6 @@ pub(super) fn prepare(cluster: &ClusterState, pod: &PodInfo) -> Result<Prepared,
     }
     prepared.waiting.sort_by_key(|claim| request(claim));
     Ok(prepared)
-}
-
-/// Says what is happening to the volume, if no new pod may get it meanwhile.
-fn exclusive_activity(volume: &PersistentVolume) -> Option<&'static str> {
-    let annotations = &volume.metadata.annotations;
-    match sized::State::of(annotations).operation.map(|operation| operation.action) {
-        Some(Action::RollBack { .. }) => Some("being rolled back"),
-        Some(Action::Convert { .. }) => Some("being converted"),
-        None if annotations.as_ref()?.contains_key(keelson_standby::FAILOVER) => Some("failing over to its standby"),
-        None => moves::State::of(annotations).holds_pods().then_some("moving to another node"),
-    }
 }
 
 /// Rejects a node that cannot reach the pod's bound volumes, or cannot get a volume for each unbound claim.
@@ -216,7 +205,7 @@ fn find_volume<'c>(
 }
 
 /// Returns true if the claim's StorageClass has a provisioner and allows the node's topology.
-fn can_provision(claim: &PersistentVolumeClaim, cluster: &ClusterState, node: &NodeInfo) -> bool {
+pub(crate) fn can_provision(claim: &PersistentVolumeClaim, cluster: &ClusterState, node: &NodeInfo) -> bool {
     let Some(class) = class_of_claim(claim).and_then(|class| cluster.storage.class(class)) else { return false };
     let topologies = class.allowed_topologies.as_deref().unwrap_or_default();
     !class.provisioner.is_empty()

@@ -1,4 +1,5 @@
-use keelson_objects::storage::{PROVISIONED_BY, SELECTED_NODE, directories};
+use keelson_objects::storage::{PROVISIONED_BY, SELECTED_NODE, directories, sized};
+use keelson_volume::{image, moves};
 use serde_json::{Value, json};
 
 use super::*;
@@ -200,12 +201,12 @@ fn a_volume_takes_the_room_that_it_is_about_to_need() {
         |policy: &str| json!({"spec": {"persistentVolumeReclaimPolicy": policy}, "status": {"phase": "Released"}});
     let directory = json!({"local": {"fsType": null}});
     for (change, expected) in [
-        (json!({"metadata": {"annotations": {sized::GROW_TO: "2147483648"}}}), [2152 << 20, 0]),
+        (json!({"metadata": {"annotations": {image::GROW_TO: "2147483648"}}}), [2152 << 20, 0]),
         (json!({"metadata": {"annotations": {moves::MOVE: r#"{"id":"1","to":"b"}"#}}}), [IMAGE, IMAGE]),
         (released("Retain"), [IMAGE, 0]),
         (released("Delete"), [0, 0]),
         (json!({"spec": directory}), [0, 0]),
-        (json!({"spec": directory, "metadata": {"annotations": {sized::OPERATION: CONVERSION}}}), [IMAGE, 0]),
+        (json!({"spec": directory, "metadata": {"annotations": {image::OPERATION: CONVERSION}}}), [IMAGE, 0]),
     ] {
         image(&mut cluster, change.clone());
         assert_eq!(["a", "b"].map(|node| cluster.storage.booked_bytes(node)), expected, "{change}");
@@ -215,7 +216,7 @@ fn a_volume_takes_the_room_that_it_is_about_to_need() {
 #[test]
 fn an_operation_holds_pods_back() {
     let mut cluster = sized_cluster();
-    image(&mut cluster, json!({"metadata": {"annotations": {sized::OPERATION: CONVERSION}}}));
+    image(&mut cluster, json!({"metadata": {"annotations": {image::OPERATION: CONVERSION}}}));
     claim(&mut cluster, "one", json!({"metadata": {"annotations": {BOUND: "yes"}}, "spec": {"volumeName": "v"}}));
     assert!(verdict(&cluster, &using(&["one"]), "a").ends_with("is being converted"));
 }

@@ -1,11 +1,14 @@
-//! Chooses the nodes to which local volumes move. [`keelson_objects::storage::moves`] describes the whole protocol.
+//! Chooses the nodes to which local volumes move. [`keelson_volume::moves`] describes the whole protocol.
 //!
 //! It decides on a snapshot, beside the actor. The room that it finds is not reserved against pods that arrive during the copy.
 
+mod images;
+pub(crate) mod immediate;
 mod pairs;
 mod plan;
 pub(crate) mod standbys;
 mod successors;
+mod takeovers;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,13 +16,15 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::PersistentVolume;
 use keelson_client::Client;
 use keelson_client::local_volumes::{annotate, node_of};
-use keelson_objects::storage::moves::{self, FAILURE, Failure, MOVE, Move, REQUEST};
 use keelson_process::BoxError;
+use keelson_volume::Phase;
+use keelson_volume::moves::{self, FAILURE, Failure, MOVE, Move, REQUEST, TO_STANDBY};
 use serde_json::json;
 
 use crate::profile::Profiles;
 use crate::service::Caches;
 use plan::{Group, state};
+use successors::Successors;
 
 /// A node begins no further move while it copies this many volumes. Volumes that share a pod begin together all the same.
 const MAX_COPIES_PER_NODE: usize = 4;
@@ -50,14 +55,15 @@ fn next_due(requested: &[Arc<PersistentVolume>]) -> Option<&Arc<PersistentVolume
     let (mut undecided, mut busy_nodes) = (Vec::new(), Vec::new());
     for volume in requested {
         let state = state(volume);
-        if state.current.is_none() && state.left_for().is_none() {
+        if state.phase() == Some(Phase::Requested) {
             undecided.push(volume);
         } else if state.stage() != Some(&moves::Stage::Ready) {
             busy_nodes.push(node_of(volume));
         }
     }
     let copies_on = |node| busy_nodes.iter().filter(|busy| **busy == node).count();
-    undecided.into_iter().find(|volume| copies_on(node_of(volume)) < MAX_COPIES_PER_NODE)
+    let is_urgent = |volume: &PersistentVolume| state(volume).request.as_deref() == Some(TO_STANDBY);
+    undecided.into_iter().find(|volume| is_urgent(volume) || copies_on(node_of(volume)) < MAX_COPIES_PER_NODE)
 }
 
 /// Writes the target of a volume and of those that share pods with it, or else why there is none.
@@ -70,7 +76,7 @@ async fn decide(
 ) -> Result<(), BoxError> {
     let (mut cluster, waiting) = caches.snapshot(client, profiles);
     let mut group = Group::around(volume, &cluster, &waiting);
-    successors::read(client, profiles, &cluster.devices, &mut group).await?;
+    Successors::default().replace(client, profiles, &cluster.devices, &mut group).await?;
     plan::anticipate(&mut cluster, requested);
     let to = match group.choose_target(&mut cluster) {
         Ok(to) => to,

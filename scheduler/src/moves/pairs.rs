@@ -1,18 +1,20 @@
-//! Decides whether a group needs a new [pair](keelson_standby::Pair). Pure.
+//! Decides whether a group needs a new [pair](keelson_volume::standby::Pair). Pure.
 
 use k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use keelson_client::ObjectKey;
-use keelson_client::local_volumes::image_mode;
+use keelson_client::local_volumes::{image_mode, state_of};
 use keelson_client::storage::claim_of;
 use keelson_objects::fencing::Fence;
-use keelson_objects::storage::damage::VOLUMES_LOST;
-use keelson_standby::{MAX_MEMBERS, REQUEST, Volume, common_pair, is_requested};
+use keelson_volume::standby::{Freshness, MAX_MEMBERS, REQUEST, is_requested};
+use keelson_volume::{Activity, Volume, common_pair};
 
-use super::plan::{Group, is_ready, standby_state};
+use super::plan::{Group, is_ready};
 use crate::cluster::ClusterState;
 
 /// A standby whose node has not been Ready for this long is replaced, if another node fits.
 const REPLACE_AFTER_SECONDS: i64 = 600;
+/// A move that has failed is not requested again for this long.
+const RETRY_SECONDS: u64 = 60;
 
 #[derive(Debug, PartialEq)]
 pub enum Need {
@@ -30,26 +32,34 @@ fn is_wanted(volume: &PersistentVolume, cluster: &ClusterState) -> bool {
     let key = ObjectKey::new(named.namespace.as_deref().unwrap_or_default(), named.name.as_deref().unwrap_or_default());
     let claim = cluster.storage.claim(&key).filter(|claim| claim.metadata.uid == named.uid);
     let value = claim.and_then(|claim| claim.metadata.annotations.as_ref()?.get(REQUEST));
-    is_requested(value.map(String::as_str)).unwrap_or_else(|_| standby_state(volume).pair.is_some())
+    is_requested(value.map(String::as_str)).unwrap_or_else(|_| state_of(volume).pair.is_some())
+}
+
+/// Returns true if the group is idle, and a move to its standby would be quick.
+pub fn may_hand_over(group: &Group, cluster: &ClusterState, now: i64) -> bool {
+    group.volumes.iter().map(|volume| state_of(volume)).all(|volume| {
+        volume.states().next().is_none()
+            && volume.freshness() == Freshness::Current
+            && volume.moves.failure.as_ref().is_none_or(|failure| now.abs_diff(failure.at) > RETRY_SECONDS)
+            && serves(cluster, &volume)
+    })
 }
 
 pub fn need(group: &Group, cluster: &ClusterState, now: i64) -> Need {
-    let (first, find_node) = (standby_state(&group.volumes[0]), |name: &str| cluster.node(name)?.node.as_deref());
+    let (first, find_node) = (state_of(&group.volumes[0]), |name: &str| cluster.node(name)?.node.as_deref());
     // A switch takes the members to the other node one by one.
     let paired = first.members().iter().filter_map(|name| cluster.storage.volume(name));
-    let is_changing = |it: Volume| it.failover.is_some() || it.moves.current.is_some() || it.moves.left_for().is_some();
-    if group.volumes.iter().chain(paired).map(|volume| standby_state(volume)).any(is_changing) {
-        return Need::Nothing;
-    }
+    let activity = if is_wanted(&group.volumes[0], cluster) { Activity::Pair } else { Activity::Unpair };
+    let is_busy = group.volumes.iter().chain(paired).any(|volume| state_of(volume).may_begin(activity).is_err());
     // While the primary is down, the standby may have the only copy.
-    if !find_node(&first.node).is_some_and(|node| serves(node, &first)) {
+    if is_busy || !serves(cluster, &first) {
         return Need::Nothing;
     }
-    if !is_wanted(&group.volumes[0], cluster) {
+    if activity == Activity::Unpair {
         return Need::Unpair;
     }
     let wanted = group.volumes.iter().filter(|volume| is_wanted(volume, cluster));
-    let mut members = Vec::from_iter(wanted.map(|volume| standby_state(volume)));
+    let mut members = Vec::from_iter(wanted.map(|volume| state_of(volume)));
     members.sort_by(|one, other| one.name.cmp(&other.name));
     match common_pair(&members).and_then(|pair| find_node(&pair.node)) {
         Some(standby) if !is_long_gone(standby, now) => Need::Nothing,
@@ -60,12 +70,10 @@ pub fn need(group: &Group, cluster: &ClusterState, now: i64) -> Need {
     }
 }
 
-fn serves(node: &Node, volume: &Volume) -> bool {
-    let mut conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());
-    let lost = conditions.find(|it| it.type_ == VOLUMES_LOST).and_then(|it| it.message.as_deref()).unwrap_or_default();
-    is_ready(node)
-        && Fence::of(&node.metadata.annotations).is_none()
-        && !volume.members().iter().any(|it| lost.contains(it))
+/// Returns true if the volume's node is up.
+pub fn serves(cluster: &ClusterState, volume: &Volume) -> bool {
+    let node = cluster.node(&volume.node).and_then(|node| node.node.as_deref());
+    node.is_some_and(|node| is_ready(node) && Fence::of(&node.metadata.annotations).is_none())
 }
 
 fn is_long_gone(node: &Node, now: i64) -> bool {

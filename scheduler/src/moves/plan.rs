@@ -4,11 +4,10 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use keelson_client::ObjectKey;
-use keelson_client::local_volumes::node_of;
+use keelson_client::local_volumes::{node_of, state_of};
 use keelson_client::storage::{claim_of, volume_name};
-use keelson_objects::storage::moves::{CAPABLE, FOR_DRAIN, State};
-use keelson_objects::storage::sized;
-use keelson_standby::Volume;
+use keelson_volume::Activity;
+use keelson_volume::moves::{CAPABLE, FOR_DRAIN, State, TO_STANDBY};
 
 use crate::cluster::{ClusterState, NodeInfo, PodInfo, image_bytes};
 use crate::{filters, scores};
@@ -17,20 +16,20 @@ use crate::{filters, scores};
 const MAX_NAMED_NODES: usize = 5;
 
 pub fn state(volume: &PersistentVolume) -> State {
-    State::of(&volume.metadata.annotations)
-}
-
-pub fn standby_state(volume: &PersistentVolume) -> Volume {
-    let metadata = &volume.metadata;
-    Volume::new(metadata.name.as_deref(), metadata.uid.as_deref(), node_of(volume), &metadata.annotations)
+    state_of(volume).moves
 }
 
 /// Local volumes of one node that pods or a standby tie together, and those pods. The volume whose move is being decided comes first.
+#[derive(Default)]
 pub struct Group {
     pub volumes: Vec<Arc<PersistentVolume>>,
     pub pods: Vec<Arc<PodInfo>>,
     /// True if one of the pods is on the node, and would be stopped.
     is_in_use: bool,
+    /// True if none of the pods has started.
+    pub is_pending: bool,
+    /// The images that a node must have already.
+    pub unpullable: Vec<String>,
 }
 
 /// Returns the volumes that are bound to the pod's claims, each with whether it is a generic ephemeral one.
@@ -61,7 +60,7 @@ impl Group {
     pub fn around(volume: &Arc<PersistentVolume>, cluster: &ClusterState, waiting: &[Arc<PodInfo>]) -> Group {
         let source = node_of(volume).and_then(|name| cluster.node(name));
         let mut others = Vec::from_iter(source.iter().flat_map(|node| node.pods.values()).chain(waiting));
-        let mut group = Group { volumes: Vec::new(), pods: Vec::new(), is_in_use: false };
+        let mut group = Group::default();
         group.add(volume, cluster);
         while let Some(index) = others.iter().position(|pod| volumes_of(pod, cluster).any(|(used, _)| group.has(used)))
         {
@@ -80,7 +79,7 @@ impl Group {
     /// Adds a volume and the other members of its pair, which stay together also while they have no pod.
     fn add(&mut self, volume: &Arc<PersistentVolume>, cluster: &ClusterState) {
         self.volumes.push(volume.clone());
-        for member in standby_state(volume).members().iter().filter_map(|name| cluster.storage.volume(name)) {
+        for member in state_of(volume).members().iter().filter_map(|name| cluster.storage.volume(name)) {
             if node_of(member) == node_of(volume) && !self.has(member) {
                 self.volumes.push(member.clone());
             }
@@ -93,7 +92,10 @@ impl Group {
 
     /// Returns the best node for the group, or why there is none. It changes `cluster` on the way.
     pub fn choose_target(&self, cluster: &mut ClusterState) -> Result<String, String> {
-        let source = self.check_source(cluster, CAPABLE)?;
+        let source = self.check_source(cluster, Activity::Move, CAPABLE)?;
+        if state(&self.volumes[0]).request.as_deref() == Some(TO_STANDBY) {
+            return self.check_handover(cluster);
+        }
         let chosen_before = self.volumes.iter().find_map(|volume| state(volume).current).map(|current| current.to);
         let fixed = state(&self.volumes[0]).requested_node().map(str::to_owned).or(chosen_before);
         if fixed.as_deref() == Some(source) {
@@ -104,8 +106,54 @@ impl Group {
 
     /// Returns the node for the group's standby, which is one that the group could move to. It changes `cluster` on the way.
     pub fn choose_standby(&self, cluster: &mut ClusterState) -> Result<String, String> {
-        let source = self.check_source(cluster, keelson_standby::CAPABLE)?;
-        self.choose(cluster, source, None, keelson_standby::CAPABLE)
+        let source = self.check_source(cluster, Activity::Pair, keelson_volume::standby::CAPABLE)?;
+        self.choose(cluster, source, None, keelson_volume::standby::CAPABLE)
+    }
+
+    /// Returns the standby's node if the group's pods would start there. They then count on that node, as its failover would put them.
+    pub fn check_standby(&self, cluster: &mut ClusterState) -> Result<String, String> {
+        let pair = state_of(&self.volumes[0]).pair.ok_or("it has no standby")?;
+        if self.volumes.len() > pair.members.len() {
+            return Err("its pod also uses a volume without a standby".to_owned());
+        }
+        self.detach(cluster);
+        let pods = self.lasting_pods();
+        let lack = self.missing_image(cluster, &pair.node).map(|image| format!("lacks the image {image:.300}"));
+        if let Some(why) = objection_after_preemption(cluster, &pods, &pair.node).or(lack) {
+            return Err(format!("its standby's node {} {why}", pair.node));
+        }
+        for pod in pods {
+            cluster.assume(pod, &pair.node);
+        }
+        Ok(pair.node)
+    }
+
+    /// Nobody has asked for this very move, so it must cost no pod.
+    fn check_handover(&self, cluster: &mut ClusterState) -> Result<String, String> {
+        match self.lasting_pods().iter().find(|pod| self.is_in_use && pod.controller().is_none()) {
+            Some(pod) => Err(format!("no controller would replace pod {}", pod.key)),
+            None => self.check_standby(cluster),
+        }
+    }
+
+    /// Returns true if all of the group's pods wait, and its own node cannot run them. It changes `cluster` on the way.
+    pub fn is_shut_out(&self, cluster: &mut ClusterState) -> bool {
+        let (pods, node) = (self.lasting_pods(), node_of(&self.volumes[0]).unwrap_or_default());
+        if self.is_in_use {
+            return self.is_pending && self.missing_image(cluster, node).is_some();
+        }
+        !pods.is_empty() && objection_after_preemption(cluster, &pods, node).is_some()
+    }
+
+    fn missing_image(&self, cluster: &ClusterState, node: &str) -> Option<&String> {
+        let node = cluster.node(node)?;
+        self.unpullable.iter().find(|image| super::images::lacks(node, image))
+    }
+
+    /// A pod that is being deleted counts only until its successor is there.
+    fn lasting_pods(&self) -> Vec<Arc<PodInfo>> {
+        let are_all_ending = self.pods.iter().all(|pod| pod.is_terminating());
+        self.pods.iter().filter(|pod| are_all_ending || !pod.is_terminating()).cloned().collect()
     }
 
     /// `capability` is the annotation that the node must have.
@@ -136,7 +184,7 @@ impl Group {
         let scores = scores::score(cluster, pods.first().unwrap_or(&stand_in[0]), &candidates);
         let mut ranked = Vec::from_iter(scores.into_iter().zip(candidates.iter().map(|node| node.name().to_owned())));
         // The standby comes first, because it lacks only the latest changes.
-        let standby = self.volumes.iter().find_map(|volume| standby_state(volume).pair).map(|pair| pair.node);
+        let standby = self.volumes.iter().find_map(|volume| state_of(volume).pair).map(|pair| pair.node);
         ranked.sort_by_key(|(score, node)| (Some(node) != standby.as_ref(), -score));
         let mut objections = Vec::new();
         for (_, node) in ranked {
@@ -150,7 +198,7 @@ impl Group {
     }
 
     /// Returns the name of the group's node, or why the group cannot leave it.
-    fn check_source(&self, cluster: &ClusterState, capability: &str) -> Result<&str, String> {
+    fn check_source(&self, cluster: &ClusterState, activity: Activity, capability: &str) -> Result<&str, String> {
         let volume = &self.volumes[0];
         let name = node_of(volume).ok_or("only the volumes of the built-in provisioners move")?;
         let node = cluster
@@ -166,8 +214,8 @@ impl Group {
             Err("it is an ephemeral volume, and ends with its pod".to_owned())
         } else if self.volumes.iter().any(|member| member.metadata.deletion_timestamp.is_some()) {
             Err("it is being deleted, or shares a pod with a volume that is".to_owned())
-        } else if self.volumes.iter().any(|member| sized::State::of(&member.metadata.annotations).operation.is_some()) {
-            Err("it is being rolled back or converted, or shares a pod with a volume that is".to_owned())
+        } else if let Err(other) = self.volumes.iter().try_for_each(|member| state_of(member).may_go_on(activity)) {
+            Err(format!("it is {other}, or shares a pod with a volume that is"))
         } else if !is_capable(node, capability) {
             Err(format!("its node {name} runs an earlier release"))
         } else if !is_ready(node) && state(volume).request.as_deref() == Some(FOR_DRAIN) {
@@ -229,6 +277,19 @@ fn objection(
     objection
 }
 
+/// The same for a node that has a copy already, and from which the pods may preempt others.
+fn objection_after_preemption(cluster: &mut ClusterState, pods: &[Arc<PodInfo>], name: &str) -> Option<String> {
+    let priority = pods.iter().map(|pod| pod.can_preempt().then_some(pod.priority)).min().flatten();
+    let residents = cluster.node(name).into_iter().flat_map(|node| node.pods.values());
+    let victims = Vec::from_iter(residents.filter(|pod| Some(pod.priority) < priority).cloned());
+    victims.iter().for_each(|victim| drop(cluster.remove_pod(&victim.key)));
+    let objection = objection(cluster, pods, 0, name, keelson_volume::standby::CAPABLE);
+    for victim in victims {
+        cluster.assume(victim, name);
+    }
+    objection
+}
+
 fn is_capable(node: &Node, capability: &str) -> bool {
     node.metadata.annotations.as_ref().is_some_and(|annotations| annotations.contains_key(capability))
 }
@@ -241,8 +302,9 @@ pub fn is_ready(node: &Node) -> bool {
 #[cfg(test)]
 mod tests {
     use keelson_client::local_volumes::affinity;
-    use keelson_objects::storage::moves::{MOVE, REQUEST};
-    use keelson_objects::storage::{PROVISIONED_BY, directories};
+    use keelson_objects::storage::{PROVISIONED_BY, directories, sized};
+    use keelson_volume::moves::{MOVE, REQUEST};
+    use keelson_volume::{image, standby};
     use serde_json::{Value, json};
 
     use super::*;
@@ -254,11 +316,12 @@ mod tests {
 
     /// The node `a` has the volumes, and a pod of one CPU for each list of claims. `b` has one CPU, and `c` two.
     /// Each node has room for one image, which a volume is if its annotations name the provisioner.
-    fn choose(annotations: Value, pods: &[&[&str]]) -> (usize, Result<String, String>) {
+    fn group(annotations: Value, pods: &[&[&str]]) -> (Group, ClusterState) {
         let mut cluster = ClusterState::default();
         for (name, cpu) in [("a", "8"), ("b", "1"), ("c", "2")] {
             let mut node = Node::clone(&node(name, cpu, json!({"kubernetes.io/hostname": name}), json!({})));
-            node.metadata.annotations = typed(json!({CAPABLE: "true", sized::ROOM: r#"{"bytes":400000000}"#}));
+            node.metadata.annotations =
+                typed(json!({CAPABLE: "true", standby::CAPABLE: "true", sized::ROOM: r#"{"bytes":400000000}"#}));
             node.status.get_or_insert_default().conditions = typed(json!([{"type": "Ready", "status": "True"}]));
             cluster.set_node(Arc::new(node));
         }
@@ -290,6 +353,11 @@ mod tests {
             *pod = Arc::new(PodInfo::new(Arc::new(successor)));
         }
         anticipate(&mut cluster, &volumes);
+        (group, cluster)
+    }
+
+    fn choose(annotations: Value, pods: &[&[&str]]) -> (usize, Result<String, String>) {
+        let (group, mut cluster) = group(annotations, pods);
         (group.volumes.len(), group.choose_target(&mut cluster))
     }
 
@@ -316,7 +384,7 @@ mod tests {
         assert_eq!(choose(json!({"y": image(MOVE, to_c)}), &[&["x", "y"]]).1, Ok("c".to_owned()));
         for (other, why) in [
             (image(REQUEST, "*"), "enough free storage"),
-            (image(sized::OPERATION, r#"{"id":"1","action":{"rollBack":{"snapshot":"s"}}}"#), "rolled back"),
+            (image(image::OPERATION, r#"{"id":"1","action":{"rollBack":{"snapshot":"s"}}}"#), "rolled back"),
         ] {
             let (_, target) = choose(json!({"x": image(REQUEST, "*"), "y": other}), &[&["x", "y"]]);
             assert!(target.is_err_and(|error| error.contains(why)), "{why}");
@@ -327,12 +395,26 @@ mod tests {
     fn a_standby_takes_room_and_is_the_first_choice_of_its_own_volume() {
         let image = |name: &str, standby: &str| {
             let pair = json!({"id": "1", "node": standby, "members": [name]}).to_string();
-            json!({PROVISIONED_BY: directories::PROVISIONER, keelson_standby::PAIR: pair})
+            json!({PROVISIONED_BY: directories::PROVISIONER, keelson_volume::standby::PAIR: pair})
         };
         for [standby, other] in [["b", "c"], ["c", "b"]] {
             assert_eq!(choose(json!({"x": image("x", standby)}), &[]).1, Ok(standby.to_owned()));
             assert_eq!(choose(json!({"x": image("x", "gone"), "y": image("y", standby)}), &[]).1, Ok(other.to_owned()));
         }
+    }
+
+    #[test]
+    fn a_standby_takes_over_only_pods_that_would_start_there() {
+        let check = |standby: &str, pods| {
+            let pair = json!({"id": "1", "node": standby, "members": ["x"]}).to_string();
+            let (group, mut cluster) = group(json!({"x": {standby::PAIR: pair}}), pods);
+            group.check_standby(&mut cluster)
+        };
+        assert_eq!(check("c", &[&["x"], &["x"]]), Ok("c".to_owned()));
+        assert!(check("b", &[&["x"], &["x"]]).is_err_and(|why| why.contains("Insufficient cpu")));
+        assert!(check("c", &[&["x", "y"]]).is_err_and(|why| why.contains("without a standby")));
+        let (_, target) = choose(json!({"x": {REQUEST: TO_STANDBY}}), &[&["x"]]);
+        assert!(target.is_err_and(|why| why.contains("no controller would replace")));
     }
 
     #[test]

@@ -1,21 +1,22 @@
-//! Chooses the nodes that keep standby copies. [`keelson_standby`] describes the whole protocol.
+//! Chooses the nodes that keep standby copies. [`keelson_volume::standby`] describes the whole protocol.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
-use keelson_client::local_volumes::image_mode;
+use keelson_client::local_volumes::{annotation_patch, image_mode, state_of};
 use keelson_client::storage::claim_of;
 use keelson_client::{Client, Patch};
-use keelson_objects::storage::moves;
 use keelson_process::BoxError;
-use keelson_standby::{NODE, PAIR, Pair, REPORT, REQUEST, UNPLACED};
+use keelson_volume::standby::{NODE, PAIR, Pair, REPORT, REQUEST, UNPLACED};
 use serde_json::json;
 use tokio::time::sleep;
 
 use super::pairs::{Need, need};
-use super::plan::{Group, standby_state};
-use super::successors;
+use super::plan::Group;
+use super::successors::Successors;
+use super::takeovers;
+use crate::cluster::Pod;
 use crate::profile::Profiles;
 use crate::service::Caches;
 
@@ -26,6 +27,10 @@ const MIN_INTERVAL: Duration = Duration::from_millis(500);
 
 fn asks(claim: &PersistentVolumeClaim) -> bool {
     claim.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(REQUEST))
+}
+
+fn waits_with_claim(pod: &Pod) -> bool {
+    pod.spec.node_name.is_none() && pod.spec.volumes.iter().any(|it| it.persistent_volume_claim.is_some())
 }
 
 fn is_decided(volume: &PersistentVolume) -> bool {
@@ -40,6 +45,8 @@ pub(crate) async fn run(client: &Client, caches: &Caches, profiles: &Profiles) {
         let claim = || claim_of(volume).and_then(|it| caches.claims.get(it.namespace.as_deref()?, it.name.as_deref()?));
         image_mode(volume).is_some() && (is_decided(volume) || claim().is_some_and(|claim| asks(&claim)))
     };
+    let mut waiting_pods = caches.pods.subscribe_to(waits_with_claim);
+    let mut successors = Successors::default();
     loop {
         let names = Vec::from_iter(
             caches.volumes.store().values().filter(is_involved).filter_map(|it| it.metadata.name.clone()),
@@ -63,10 +70,12 @@ pub(crate) async fn run(client: &Client, caches: &Caches, profiles: &Profiles) {
             }
         }
         drop(snapshot);
+        takeovers::check_all(client, caches, profiles, &mut successors).await;
         sleep(MIN_INTERVAL).await;
         tokio::select! {
             Some(_) = claims.batch() => {}
             Some(_) = volumes.batch() => {}
+            Some(_) = waiting_pods.batch() => {}
             () = sleep(POLL), if !names.is_empty() => {}
             else => std::future::pending().await,
         }
@@ -80,8 +89,8 @@ async fn pair(
     mut group: Group,
     members: Vec<String>,
 ) -> Result<(), BoxError> {
-    successors::read(client, profiles, &cluster.devices, &mut group).await?;
-    let present = standby_state(&group.volumes[0]).pair;
+    Successors::default().replace(client, profiles, &cluster.devices, &mut group).await?;
+    let present = state_of(&group.volumes[0]).pair;
     let present = present.filter(|pair| cluster.node(&pair.node).is_some_and(|node| node.node.is_some()));
     let node = match (group.choose_standby(cluster), present) {
         (Ok(node), _) => node,
@@ -93,7 +102,7 @@ async fn pair(
         (Err(_), Some(_)) => return Ok(()),
     };
     let pair = Pair { id: uuid::Uuid::new_v4().to_string(), node, members };
-    for volume in group.volumes.iter().filter(|volume| pair.members.contains(&standby_state(volume).name)) {
+    for volume in group.volumes.iter().filter(|volume| pair.members.contains(&state_of(volume).name)) {
         write(client, volume, Some(&pair), None).await?;
     }
     Ok(())
@@ -111,7 +120,7 @@ async fn write(
         return Ok(());
     }
     let mut patch =
-        moves::patch(metadata.resource_version.as_deref(), json!({PAIR: pair, UNPLACED: why, REPORT: null}));
+        annotation_patch(metadata.resource_version.as_deref(), json!({PAIR: pair, UNPLACED: why, REPORT: null}));
     patch["metadata"]["labels"] = json!({NODE: pair.map(|pair| &pair.node)});
     client.all::<PersistentVolume>().patch(metadata.name.as_deref().unwrap_or_default(), &Patch::Merge(patch)).await?;
     Ok(())

@@ -30,7 +30,7 @@ pub(super) fn scores(cluster: &ClusterState, pod: &PodInfo, nodes: &[&NodeInfo])
 }
 
 /// Appends `:latest` to an image name that has no tag or digest.
-fn normalized(image: &str) -> String {
+pub(crate) fn normalized(image: &str) -> String {
     let last = image.rsplit('/').next().unwrap_or_default();
     if last.contains(':') || last.contains('@') { image.to_owned() } else { format!("{image}:latest") }
 }

@@ -9,6 +9,8 @@ mod resources;
 mod spread;
 mod taints;
 
+pub(crate) use image_locality::normalized;
+
 use crate::cluster::{ClusterState, NodeInfo, PodInfo};
 use crate::devices::Demand;
 use crate::profile::Profile;

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use keelson_client::local_volumes::state_of;
 use keelson_client::storage::claim_of;
 use keelson_client::{Error, ObjectKey};
-use keelson_objects::storage::{moves, sized};
 use tokio::time::Instant;
 use tracing::Span;
 
@@ -43,12 +43,8 @@ impl Scheduler {
             .as_deref()
             .and_then(claim_of)
             .and_then(|claim| Some(ObjectKey::new(claim.namespace.as_deref()?, claim.name.as_deref()?)));
-        // The claim's pods may have been waiting for the end of a move, a rollback or a conversion.
-        let before = self.cluster.storage.volume(&key.name);
-        if before.is_some_and(|before| {
-            let annotations = &before.metadata.annotations;
-            moves::State::of(annotations) != Default::default() || sized::State::of(annotations).operation.is_some()
-        }) {
+        // The claim's pods may have been waiting for the end of an activity.
+        if self.cluster.storage.volume(&key.name).is_some_and(|before| state_of(before).states().next().is_some()) {
             changes.claims.extend(claim.clone());
         }
         changes.volumes |= self.cluster.storage.set_volume(&key.name, volume);

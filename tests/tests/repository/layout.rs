@@ -81,11 +81,11 @@ fn the_crates_under_proto_are_layered() {
         ("keelson-nftables", &["keelson-files"]),
         ("keelson-wire", &[]),
         ("keelson-objects", &["keelson-formats"]),
-        ("keelson-standby", &["keelson-formats", "keelson-objects"]),
+        ("keelson-volume", &["keelson-formats", "keelson-objects"]),
         ("keelson-tls", &[]),
         ("keelson-process", &["keelson-boxed", "keelson-files", "keelson-formats", "keelson-tls"]),
         // It is built for macOS and Windows too, which the other crates do not serve.
-        ("keelson-cli", &["keelson-formats", "keelson-images", "keelson-objects", "keelson-standby", "keelson-tls"]),
+        ("keelson-cli", &["keelson-formats", "keelson-images", "keelson-objects", "keelson-volume", "keelson-tls"]),
         ("keelson-questions", &[]),
         (
             "keelson-client",
@@ -96,6 +96,7 @@ fn the_crates_under_proto_are_layered() {
                 "keelson-objects",
                 "keelson-process",
                 "keelson-questions",
+                "keelson-volume",
             ],
         ),
         ("keelson-fencing", &["keelson-wire"]),

@@ -1,16 +1,18 @@
 //! What an agent may write about storage: how far a claim's expansion has come, and that a volume's directory is there, is gone,
-//! must make room, or how far its move has come. It also reports on its images, their snapshots, and its standby copies.
+//! must make room, or how far its move has come. It also reports on its images, their snapshots, and its standby copies,
+//! and may hand a volume over to its standby.
 
 use keelson_objects::meta;
+use keelson_objects::storage::directories;
 use keelson_objects::storage::kept::KEEP_DELETED;
 use keelson_objects::storage::snapshots::{self, GIVEN_UP, SCHEDULED};
-use keelson_objects::storage::{directories, moves, sized};
+use keelson_volume::{image, moves};
 use serde_json::{Value, json};
 
 use crate::fields::{Fields, same};
 use crate::validation::meta::unchanged;
 
-const REPORTS: [&str; 2] = [moves::REPORT, sized::REPORT];
+const REPORTS: [&str; 2] = [moves::REPORT, image::REPORT];
 const OF_EXPANSION: [&str; 4] = ["allocatedResourceStatuses", "allocatedResources", "capacity", "conditions"];
 
 /// All but finalizers and status.
@@ -41,24 +43,29 @@ pub(super) fn check_volume(volume: &Value, old: &Value, node: &str) -> Result<()
         report != meta::annotation(old, key) && only_annotates(volume, old, key, report)
     };
     if meta::label(old, directories::NODE).is_some_and(|primary| primary != node) {
-        let report = keelson_standby::REPORT;
-        let is_standby = meta::label(old, keelson_standby::NODE) == Some(node);
+        let report = keelson_volume::standby::REPORT;
+        let is_standby = meta::label(old, keelson_volume::standby::NODE) == Some(node);
         if is_standby && only_annotates(volume, old, report, meta::annotation(volume, report)) {
             return Ok(());
         }
         return Err(format!("node {node:?} can only set {report:?} of another node's volume, and only as its standby"));
     }
     let is_released = old.sub("status").text("phase") == "Released";
+    // It never replaces or withdraws what somebody else has asked for.
+    let hands_over = match meta::annotation(old, moves::REQUEST) {
+        None => only_annotates(volume, old, moves::REQUEST, Some(moves::TO_STANDBY)),
+        Some(request) => request == moves::TO_STANDBY && only_annotates(volume, old, moves::REQUEST, None),
+    };
     if only_finalizes(volume, old, finalizer)
         || only_annotates(volume, old, annotation, Some("false"))
-        || (is_on(old, node) && REPORTS.into_iter().any(only_reports))
+        || (is_on(old, node) && (hands_over || REPORTS.into_iter().any(only_reports)))
         || (is_released && only_annotates(volume, old, KEEP_DELETED, Some("0")))
     {
         return Ok(());
     }
     Err(format!(
         "node {node:?} can only remove the finalizer {finalizer:?} of a deleted volume, set {annotation:?} to false, set \
-         one of {REPORTS:?}, or set {KEEP_DELETED:?} of a released volume to 0"
+         one of {REPORTS:?}, ask for a move to the standby, or set {KEEP_DELETED:?} of a released volume to 0"
     ))
 }
 
@@ -116,24 +123,37 @@ mod tests {
 
     #[test]
     fn a_standby_only_reports_and_no_other_node_does_that_for_it() {
-        let old = json!({"metadata": {"labels": {directories::NODE: "a", keelson_standby::NODE: "b"}}});
+        let old = json!({"metadata": {"labels": {directories::NODE: "a", keelson_volume::standby::NODE: "b"}}});
         let allows = |node, metadata| check_volume(&patched(&old, &json!({"metadata": metadata})), &old, node).is_ok();
-        for key in keelson_standby::ANNOTATIONS {
+        for key in keelson_volume::standby::ANNOTATIONS {
             let allowed = ["a", "b", "c"].map(|node| allows(node, json!({"annotations": {key: "{}"}})));
-            assert_eq!(allowed, [false, key == keelson_standby::REPORT, false], "{key}");
+            assert_eq!(allowed, [false, key == keelson_volume::standby::REPORT, false], "{key}");
         }
-        for key in [directories::CREATE, moves::REPORT, sized::REPORT] {
+        for key in [directories::CREATE, moves::REPORT, image::REPORT] {
             assert!(!allows("b", json!({"annotations": {key: "false"}})), "{key}");
         }
         assert!(!allows("b", json!({"labels": {directories::NODE: "b"}})));
     }
 
     #[test]
+    fn a_primary_asks_for_no_other_move_than_to_its_standby() {
+        let plain = json!({"metadata": {"labels": {directories::NODE: "a", keelson_volume::standby::NODE: "b"}}});
+        let with = |request| patched(&plain, &json!({"metadata": {"annotations": {moves::REQUEST: request}}}));
+        let (own, other) = (Some(moves::TO_STANDBY), Some("c"));
+        for (before, after, is_allowed) in
+            [(None, own, true), (own, None, true), (None, other, false), (other, own, false), (other, None, false)]
+        {
+            let allowed = ["a", "b"].map(|node| check_volume(&with(after), &with(before), node).is_ok());
+            assert_eq!(allowed, [is_allowed, false], "{before:?} {after:?}");
+        }
+    }
+
+    #[test]
     fn an_agent_reports_on_its_own_images_and_asks_for_nothing() {
         let old = json!({"metadata": {"labels": {directories::NODE: "a"}}});
-        for key in sized::ANNOTATIONS {
+        for key in image::ANNOTATIONS {
             let volume = patched(&old, &json!({"metadata": {"annotations": {key: "{}"}}}));
-            assert_eq!(check_volume(&volume, &old, "a").is_ok(), key == sized::REPORT, "{key}");
+            assert_eq!(check_volume(&volume, &old, "a").is_ok(), key == image::REPORT, "{key}");
             assert!(check_volume(&volume, &old, "b").is_err(), "{key}");
         }
     }

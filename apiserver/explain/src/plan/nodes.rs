@@ -4,9 +4,9 @@ use std::collections::{HashMap, HashSet};
 
 use keelson_objects::selector::label;
 use keelson_objects::status::StatusError;
-use keelson_objects::storage::moves;
 use keelson_objects::{fencing, meta};
 use keelson_questions::controllers::Question;
+use keelson_volume::moves;
 use serde::Deserialize;
 use serde_json::{Value, json};
 

@@ -1,13 +1,13 @@
 //! What the loss of a node does to volumes that have a standby.
 
-use keelson_objects::{fencing, meta, time};
-use keelson_standby::{MAX_DATA_LOSS, REQUEST, Summary, max_data_loss};
+use keelson_objects::{meta, time};
+use keelson_volume::Summary;
+use keelson_volume::standby::{MAX_DATA_LOSS, REQUEST, max_data_loss};
 use serde_json::{Value, json};
 
 use super::effects::Type;
 use super::world::World;
 use crate::fields::{Fields, FieldsMut};
-use crate::model::{Object as _, Pod};
 use crate::objects::{CLAIMS, NODES};
 
 /// Returns false, and reports nothing, unless the node is the volume's standby, or is its primary and a copy is left.
@@ -19,16 +19,15 @@ pub fn report_loss(world: &mut World, volume: &Value, node: &str) -> bool {
         world.report(Type::Changed, volume, format!("claim {namespace}/{name} loses its standby"));
         return true;
     }
-    if summary.lag_seconds.is_none() || !keelson_objects::storage::moves::is_directory_on(volume, node) {
+    if summary.lag_seconds.is_none() || !keelson_volume::moves::is_directory_on(volume, node) {
         return false;
     }
     let claim = world.view.get(CLAIMS, namespace, name).found().unwrap_or_default();
     let limit = max_data_loss(meta::annotation(&claim, REQUEST), meta::annotation(&claim, MAX_DATA_LOSS));
-    let uses = |pod: &Pod| !pod.has_ended() && pod.namespace == namespace && pod.claims().iter().any(|it| it == name);
-    let users = Pod::each(world.view.pods_on(node)).filter(uses);
-    let is_fenced = users.map(|pod| pod.status.conditions.if_true(fencing::CONDITION).is_some()).min() == Some(true);
-    let how = match limit {
-        Ok(Some(limit)) if is_fenced && summary.is_current => {
+    let keeps_quorum = find_node(node).is_none_or(|node| super::quorum::loss(world.view, &node).is_none());
+    let how = match (&summary.unprotected, limit) {
+        _ if !keeps_quorum => "only when the store has a majority again".to_owned(),
+        (None, Ok(Some(limit))) => {
             let standby = summary.node.as_deref().and_then(find_node).unwrap_or_default();
             let (key, mut switched) = ("kubernetes.io/hostname", volume.clone());
             let host = meta::label(&standby, key).or(summary.node.as_deref());
@@ -37,7 +36,10 @@ pub fn report_loss(world: &mut World, volume: &Value, node: &str) -> bool {
             world.put(switched);
             format!("by itself if that loses at most {limit:?}")
         }
-        _ => format!("when you type `keelson volume failover {namespace}/{name}`"),
+        (why, _) => {
+            let because = why.as_ref().map(|why| format!(", because {why}")).unwrap_or_default();
+            format!("only when you type `keelson volume failover {namespace}/{name}`{because}")
+        }
     };
     let message = format!("the latest writes to claim {namespace}/{name}: its standby on {summary} takes over {how}");
     world.report(Type::DataLost, volume, message);

@@ -92,7 +92,9 @@ pub fn within(inquiry: &Inquiry, namespace: &str) -> Finding {
         problems.push(problem);
     }
     // A node's list of its lost volumes adds nothing to their own entries.
-    let lost = problems.iter().filter(|problem| matches!(problem.cause, Cause::Storage(VolumeDataLost(_))));
+    let lost = problems
+        .iter()
+        .filter(|problem| matches!(problem.cause, Cause::Storage(VolumeDataLost(_) | FailoverWaits(..))));
     let nodes = Vec::from_iter(lost.flat_map(|problem| problem.involved.clone()));
     let is_told = |it: &Problem| matches!(it.cause, Cause::Node(VolumesLost(_))) && nodes.contains(&it.object);
     problems.retain(|problem| !problem.is_advisory && !is_told(problem));
@@ -134,7 +136,7 @@ fn bound_suspects(inquiry: &Inquiry, namespace: &str) -> Vec<Arc<Entry>> {
     if !claims.is_empty() {
         let lost = Event::each(inquiry.events_with_reason(namespace, DATA_LOST)).map(|event| event.involved_object);
         let lost: HashSet<String> = lost.map(|claim| format!("{}/{}", claim.namespace, claim.name)).collect();
-        claims.retain(|claim| lost.contains(claim.key()) || mentions(claim, keelson_standby::REQUEST));
+        claims.retain(|claim| lost.contains(claim.key()) || mentions(claim, keelson_volume::standby::REQUEST));
     }
     at_most(inquiry, MAX_OBJECTS, "claims with a standby or with lost data", claims)
 }

@@ -1,9 +1,11 @@
 //! PersistentVolumeClaims and PersistentVolumes.
 
+use keelson_objects::fencing::FENCE;
 use keelson_objects::quantity::Quantity;
 use keelson_objects::storage::damage::{DATA_LOST, DATA_PRESENT};
 use keelson_objects::storage::{PROVISIONED_BY, PROVISIONER, SELECTED_NODE, directories, sized};
-use keelson_standby::{Freshness, MAX_DATA_LOSS, REQUEST, Summary, max_data_loss};
+use keelson_volume::Summary;
+use keelson_volume::standby::{Freshness, MAX_DATA_LOSS, REQUEST, max_data_loss};
 
 use super::nodes;
 use super::prelude::*;
@@ -51,29 +53,51 @@ pub fn claim(inquiry: &Inquiry, claim: &Claim) -> Finding {
 }
 
 fn bound(inquiry: &Inquiry, claim: &Claim) -> Finding {
-    let (name, request) = (&claim.spec.volume_name, claim.annotation(REQUEST));
-    let invalid = max_data_loss(request, claim.annotation(MAX_DATA_LOSS)).err();
-    let problem = lost_data(inquiry, claim, name).or_else(|| passed_over(inquiry, claim));
+    let name = &claim.spec.volume_name;
+    let limit = max_data_loss(claim.annotation(REQUEST), claim.annotation(MAX_DATA_LOSS));
+    let problem =
+        failover(inquiry, claim).or_else(|| lost_data(inquiry, claim, name)).or_else(|| passed_over(inquiry, claim));
     let mut finding =
-        Finding::new("is bound", problem).and(invalid.map(|why| InvalidStandby(why.to_string()).of(claim)));
-    let volume = request.and_then(|_| inquiry.get(VOLUMES, "", name).found()).unwrap_or_default();
-    if let Some(summary) = Summary::of(&volume, |name| inquiry.get(NODES, "", name).found(), inquiry.now.as_second()) {
+        Finding::new("is bound", problem).and(limit.clone().err().map(|why| InvalidStandby(why).of(claim)));
+    if let Some((_, summary)) = standby(inquiry, claim) {
         finding.state += &format!(", with its standby on {summary}");
-        if !summary.is_current {
-            let mut events = inquiry.events(claim).into_iter();
-            let why = events.find(|event| matches!(&*event.reason, "VolumeFailoverWaits" | "StandbyNotUpdated"));
-            let is_ahead = keelson_standby::Volume::of_value(&volume).freshness() == Freshness::Ahead;
-            finding
-                .problems
-                .push(StandbyBehind(summary, is_ahead).of(claim).detail(why.map(|it| Detail::Quote(it.message))));
+        if finding.problems.is_empty() && !summary.is_current {
+            let why = inquiry.events(claim).into_iter().find(|event| event.reason == "StandbyNotUpdated");
+            finding.problems.push(StandbyBehind(summary).of(claim).detail(why.map(|it| Detail::Quote(it.message))));
+        } else if finding.problems.is_empty() && matches!(limit, Ok(Some(_))) {
+            finding.problems.extend(summary.unprotected.map(|why| Unprotected(why).of(claim)));
         }
     }
     finding.and(lost_node(inquiry, name))
 }
 
+fn standby(inquiry: &Inquiry, claim: &Claim) -> Option<(keelson_volume::Volume, Summary)> {
+    claim.annotation(REQUEST)?;
+    let volume = inquiry.get(VOLUMES, "", &claim.spec.volume_name).found()?;
+    let summary = Summary::of(&volume, |name| inquiry.get(NODES, "", name).found(), inquiry.now.as_second())?;
+    Some((keelson_volume::Volume::of_value(&volume), summary))
+}
+
+/// Returns a problem if the claim's own node cannot serve it, and its standby has a copy.
+pub fn failover(inquiry: &Inquiry, claim: &Claim) -> Option<Problem> {
+    let (volume, summary) = standby(inquiry, claim)?;
+    if volume.freshness() == Freshness::Ahead {
+        return Some(StandbyAhead(summary.node?).of(claim));
+    }
+    let is_down = |node: Node| !node.is_ready() || node.annotation(FENCE).is_some();
+    let is_needed = volume.fault().is_some() || inquiry.find("", &volume.node).is_some_and(is_down);
+    let why = summary.unprotected.clone().filter(|_| is_needed && summary.lag_seconds.is_some())?;
+    let holder = volume.fault().and_then(|_| node_of(inquiry, &volume.name)).map(|node| node.to_ref());
+    Some(holder.into_iter().fold(FailoverWaits(summary, why).of(claim), Problem::involving))
+}
+
 pub fn volume(inquiry: &Inquiry, volume: &PersistentVolume) -> Finding {
     let problem = match &*volume.status.phase {
-        "Bound" => lost_data(inquiry, volume, &volume.name).or_else(|| lost_node(inquiry, &volume.name)),
+        "Bound" => inquiry
+            .find(&volume.spec.claim_ref.namespace, &volume.spec.claim_ref.name)
+            .and_then(|claim| failover(inquiry, &claim))
+            .or_else(|| lost_data(inquiry, volume, &volume.name))
+            .or_else(|| lost_node(inquiry, &volume.name)),
         "Failed" => Some(ReclaimFailed(volume.status.message.clone()).of(volume)),
         _ => is_retained(volume).then(|| Released(volume.spec.claim_ref.name.clone()).of(volume)),
     };

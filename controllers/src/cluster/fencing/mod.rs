@@ -9,18 +9,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt as _;
-use k8s_openapi::api::core::v1::Node;
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
+use keelson_client::cloud::node_ips;
 use keelson_client::informer::Informer;
-use keelson_fencing::membership::Voters;
+use keelson_client::local_volumes::state_of;
+use keelson_fencing::membership::{NEEDED_FOR_QUORUM, VOTERS, Voters};
 use keelson_fencing::polling;
 use keelson_fencing::survey::Survey;
 use keelson_fencing::takeover::{self, Step};
 use keelson_objects::fencing::Fence;
 use keelson_process::BoxError;
+use keelson_volume::failover::follows_late_fence;
 use tokio::time::Instant;
 
 use crate::framework::informers::FENCED;
 use crate::framework::{Context, Entry, entry};
+use crate::objects::storage::{bound_volume, claims_of_pod, max_data_loss};
 use crate::objects::{Pod, meta, pods};
 use voters::Surveyor;
 use writes::Writer;
@@ -38,12 +42,15 @@ async fn start(context: Arc<Context>, store_peers: Vec<String>) {
     tokio::join!(pods.synced(), nodes.synced());
     let surveyor = Surveyor::new(context.client.clone(), store_peers);
     let writer = Writer { client: context.client.clone(), events: context.events(NAME) };
-    context.spawn_vital(NAME, Controller { pods, nodes, surveyor, writer }.run());
+    let (claims, volumes) = (context.informer_without_waiting(), context.informer_without_waiting());
+    context.spawn_vital(NAME, Controller { pods, nodes, claims, volumes, surveyor, writer }.run());
 }
 
 struct Controller {
     pods: Informer<Pod>,
     nodes: Informer<Node>,
+    claims: Informer<PersistentVolumeClaim>,
+    volumes: Informer<PersistentVolume>,
     surveyor: Surveyor,
     writer: Writer,
 }
@@ -135,6 +142,18 @@ impl Controller {
         }
     }
 
+    fn is_irreplaceable(&self, pod: &Pod) -> bool {
+        let keys = claims_of_pod(pod);
+        let mut claims = keys
+            .iter()
+            .filter_map(|key| key.split_once('/'))
+            .filter_map(|(namespace, name)| self.claims.get(namespace, name));
+        claims.any(|claim| {
+            let volume = bound_volume(&self.volumes, &claim).map(|volume| state_of(&volume)).unwrap_or_default();
+            volume.pair.is_some() && !follows_late_fence(&volume, max_data_loss(&claim).ok().flatten())
+        })
+    }
+
     async fn reconcile(
         &self,
         node: &Node,
@@ -149,9 +168,13 @@ impl Controller {
         let voters = survey.map(|(survey, _)| Voters::new(survey.membership));
         let voters = voters.or_else(|| self.surveyor.has_no_store().then(Voters::default));
         if let Some(voters) = voters.filter(|it| Voters::of(&node.metadata.annotations).as_ref() != Some(it)) {
-            return Ok(self.writer.set_voters(node, &voters).await?);
+            return Ok(self.writer.annotate(node, VOTERS, Some(serde_json::to_string(&voters)?)).await?);
         }
         let Some((survey, asked_at)) = survey else { return Ok(()) };
+        let is_needed = !pods.is_empty() && !self.surveyor.has_quorum_without(&node_ips(node));
+        if fence.is_none() && is_needed != meta::annotation(&node.metadata, NEEDED_FOR_QUORUM).is_some() {
+            return Ok(self.writer.annotate(node, NEEDED_FOR_QUORUM, is_needed.then(|| "true".to_owned())).await?);
+        }
         let subject = takeover::Node {
             name: meta::name(&node.metadata),
             fence: seen.fence.as_ref().map(|(fence, since)| (view::stage(fence), since.elapsed())),
@@ -159,7 +182,13 @@ impl Controller {
             has_watchdog: view::has_watchdog(node),
             is_survey_later: seen.leases.as_ref().is_some_and(|(_, since)| *since <= asked_at),
         };
-        let views: Vec<_> = pods.iter().map(|pod| view::pod(pod, node, fence)).collect();
+        let views: Vec<_> = pods
+            .iter()
+            .map(|pod| takeover::Pod {
+                is_irreplaceable: subject.is_abandoned && self.is_irreplaceable(pod),
+                ..view::pod(pod, node, fence)
+            })
+            .collect();
         let mut replacements = Vec::new();
         for step in takeover::plan(survey, &subject, &views) {
             match step {

@@ -3,6 +3,7 @@
 use k8s_openapi::api::core::v1::{Node, Taint};
 use keelson_client::placement::tolerates;
 use keelson_fencing::binding::fence_key;
+use keelson_fencing::membership::NEEDED_FOR_QUORUM;
 use keelson_fencing::takeover::{self, Stage};
 use keelson_fencing::{CAPABLE, WITH_WATCHDOG};
 use keelson_objects::fencing::{FENCE, Fence};
@@ -30,7 +31,9 @@ pub fn has_watchdog(node: &Node) -> bool {
 
 /// Returns true if the node needs the controller even without fenced pods.
 pub fn is_of_concern(node: &Node) -> bool {
-    has_watchdog(node) || is_tainted(node) || meta::annotation(&node.metadata, FENCE).is_some()
+    has_watchdog(node)
+        || is_tainted(node)
+        || [FENCE, NEEDED_FOR_QUORUM].iter().any(|key| meta::annotation(&node.metadata, key).is_some())
 }
 
 pub fn stage(fence: &Fence) -> Stage {
@@ -67,6 +70,7 @@ pub fn pod(pod: &Pod, node: &Node, fence: Option<&Fence>) -> takeover::Pod {
         && pods::phase(pod) == "Pending"
         && pod.status.as_ref().is_none_or(|status| status.pod_ip.is_none());
     takeover::Pod {
+        is_irreplaceable: false,
         binding: pods::lease_binding(pod),
         is_listed: fence.is_some_and(|fence| key(pod).is_some_and(|key| fence.pods.contains_key(&key))),
         is_stranded: has_never_started

@@ -1,6 +1,8 @@
 //! The controller's connections to the store's voters, and their latest statements.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
 
 use keelson_client::Client;
 use keelson_fencing::membership;
@@ -11,6 +13,9 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use tonic::Status;
 use tonic::transport::Channel;
+
+/// A voter that only restarts is back sooner.
+const DOWN_AFTER: Duration = Duration::from_secs(5);
 
 pub struct Surveyor {
     client: Client,
@@ -24,7 +29,8 @@ struct State {
     nodes: Vec<String>,
     membership: Membership,
     responses: BTreeMap<String, Response>,
-    failing: BTreeSet<String>,
+    /// Since when the voter with each URL has not responded.
+    failing: BTreeMap<String, Instant>,
 }
 
 struct Response {
@@ -51,6 +57,16 @@ impl Surveyor {
         state.responses.retain(|_, response| response.at.elapsed() < 2 * PERIOD);
         let statements = state.responses.values().map(|response| response.statement.clone()).collect();
         (statements, state.responses.values().map(|response| response.asked_at).min())
+    }
+
+    /// Returns true if the voters that are up would be a quorum without those at these addresses.
+    pub fn has_quorum_without(&self, addresses: &[IpAddr]) -> bool {
+        let state = self.state.lock();
+        membership::is_quorum(&state.membership, |url| {
+            let address = url.trim_start_matches("https://").parse::<SocketAddr>();
+            !address.is_ok_and(|address| addresses.contains(&address.ip()))
+                && state.failing.get(url).is_none_or(|since| since.elapsed() < DOWN_AFTER)
+        })
     }
 
     /// Asks all voters that respond, since some may have no way to the leader.
@@ -97,7 +113,8 @@ impl Asker for Surveyor {
             failing.remove(url);
             return;
         };
-        if failing.insert(url.to_owned()) {
+        if !failing.contains_key(url) {
+            failing.insert(url.to_owned(), Instant::now());
             tracing::warn!(voter = url, error, "a voter of the store says nothing about the nodes' leases");
         }
     }

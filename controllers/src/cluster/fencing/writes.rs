@@ -4,7 +4,6 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Taint};
 use keelson_client::events::EventRecorder;
 use keelson_client::{Client, DeleteOptions, Error, Patch, reference};
-use keelson_fencing::membership::{VOTERS, Voters};
 use keelson_objects::fencing::{FENCE, Fence};
 use serde_json::json;
 
@@ -25,8 +24,8 @@ fn was_written<T>(outcome: Result<T, Error>) -> Result<bool, Error> {
 }
 
 impl Writer {
-    pub async fn set_voters(&self, node: &Node, voters: &Voters) -> Result<(), Error> {
-        let patch = Patch::Merge(json!({"metadata": {"annotations": {VOTERS: json!(voters).to_string()}}}));
+    pub async fn annotate(&self, node: &Node, key: &str, value: Option<String>) -> Result<(), Error> {
+        let patch = Patch::Merge(json!({"metadata": {"annotations": {key: value}}}));
         was_written(self.client.all::<Node>().patch(meta::name(&node.metadata), &patch).await).map(drop)
     }
 

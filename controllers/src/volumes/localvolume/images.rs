@@ -4,10 +4,11 @@
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, PersistentVolumeClaimCondition};
-use keelson_client::local_volumes::shape;
+use keelson_client::local_volumes::{shape, state_of};
 use keelson_client::storage::{capacity, class_of_volume};
-use keelson_objects::storage::sized::{self, GROW_TO, OPERATION_FAILURE, SOURCE, State};
+use keelson_objects::storage::sized::{self, OPERATION_FAILURE};
 use keelson_objects::storage::{BETA_CLASS, BETA_PROVISIONER, PROVISIONER, directories};
+use keelson_volume::image::{GROW_TO, SOURCE};
 use serde_json::json;
 
 use super::plan::{granted, requested_shape};
@@ -19,7 +20,7 @@ const RESIZING: &str = "Resizing";
 
 /// Records that the agent has created or grown the image.
 pub fn follow_report(volume: &PersistentVolume) -> Option<Write> {
-    let (shape, state) = (shape(volume)?, State::of(&volume.metadata.annotations));
+    let (shape, state) = (shape(volume)?, state_of(volume).image);
     let grown = state.report.grown.map(|grown| shape.mode.capacity_for(grown));
     if let Some(grown) = grown.filter(|grown| *grown > shape.capacity) {
         return Some(Write::patch(volume, json!({"spec": {"capacity": {"storage": quantity(grown)}}})));
@@ -35,7 +36,13 @@ pub fn resize(claim: &PersistentVolumeClaim, volume: &PersistentVolume, now: Tim
     let grow_to = (wanted > present).then_some(wanted);
     let (resizing, mut conditions): (Vec<_>, Vec<_>) =
         status.conditions.iter().flatten().cloned().partition(|condition| condition.type_ == RESIZING);
-    if granted(claim) != Some(capacity(volume)) || resizing.is_empty() != grow_to.is_none() {
+    // As upstream, a claim has allocatedResources from its first growth on.
+    let allocated = (grow_to.is_some() || status.allocated_resources.is_some())
+        .then(|| json!({"storage": quantity(wanted.max(present))}));
+    if granted(claim) != Some(capacity(volume))
+        || json!(allocated) != json!(status.allocated_resources)
+        || resizing.is_empty() != grow_to.is_none()
+    {
         conditions.extend(grow_to.map(|_| PersistentVolumeClaimCondition {
             type_: RESIZING.to_owned(),
             status: "True".to_owned(),
@@ -43,10 +50,11 @@ pub fn resize(claim: &PersistentVolumeClaim, volume: &PersistentVolume, now: Tim
             ..Default::default()
         }));
         let conditions = Some(conditions).filter(|conditions| !conditions.is_empty());
-        let status = json!({"capacity": {"storage": capacity(volume).to_string()}, "conditions": conditions});
+        let status = json!({"capacity": {"storage": capacity(volume).to_string()}, "conditions": conditions,
+            "allocatedResources": allocated});
         return Some(Write::new(claim, Verb::Status(status)));
     }
-    (State::of(&volume.metadata.annotations).grow_to != grow_to)
+    (state_of(volume).image.grow_to != grow_to)
         .then(|| Write::annotate(volume, json!({GROW_TO: grow_to.map(|bytes| bytes.to_string())})))
 }
 
@@ -88,11 +96,12 @@ mod tests {
             ("3Gi", Some(3 << 30), None, "3Gi"),
         ] {
             cluster.patch("data", json!({"spec": {"resources": {"requests": {"storage": request}}}}));
-            cluster.annotate("pv-data", json!({sized::REPORT: {"grown": grown}}));
+            cluster.annotate("pv-data", json!({keelson_volume::image::REPORT: {"grown": grown}}));
             cluster.settle(plan);
             let status = &cluster.get("data")["status"];
             assert_eq!(cluster.annotation("pv-data", GROW_TO), grow_to);
             assert_eq!(status["capacity"]["storage"], shown);
+            assert_eq!(status["allocatedResources"]["storage"], request);
             assert_eq!(status["conditions"][0]["type"] == RESIZING, grow_to.is_some());
         }
     }

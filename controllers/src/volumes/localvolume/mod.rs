@@ -1,4 +1,4 @@
-//! The provisioner of a new cluster: a claim gets a directory or an image on the node where its first pod runs.
+//! The provisioner of a new cluster: a claim gets a directory or an image on the node that the scheduler chooses.
 //!
 //! It does what a provisioner from elsewhere would, by the same annotations, and minds only claims and volumes that name
 //! it. The data itself is the node agent's: made once, and gone before the volume is.
@@ -150,7 +150,8 @@ impl Provisioner {
             self.client.all::<PersistentVolume>().patch(meta::name(&volume.metadata), &patch).await?;
         }
         let metadata = json!({"resourceVersion": claim.metadata.resource_version});
-        let patch = Patch::Merge(json!({"metadata": metadata, "status": {"capacity": size}}));
+        let patch =
+            Patch::Merge(json!({"metadata": metadata, "status": {"capacity": size, "allocatedResources": size}}));
         let api = self.client.namespaced::<PersistentVolumeClaim>(meta::namespace(&claim.metadata));
         api.patch_status(meta::name(&claim.metadata), &patch).await?;
         Ok(())

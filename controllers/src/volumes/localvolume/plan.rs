@@ -7,11 +7,12 @@ use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use keelson_client::local_volumes::{affinity, path_on};
 use keelson_client::reference;
-use keelson_client::storage::{request, waits_for_consumer};
+use keelson_client::storage::request;
 use keelson_objects::quantity::Quantity;
 use keelson_objects::storage::directories::{CONFIRMS, CREATE, FINALIZER, NODE, PROVISIONER};
-use keelson_objects::storage::sized::{self, FILE_SYSTEM, Mode, Room, SOURCE, Shape};
+use keelson_objects::storage::sized::{self, FILE_SYSTEM, Mode, Room, Shape};
 use keelson_objects::storage::{PROVISIONED_BY, SELECTED_NODE};
+use keelson_volume::image::SOURCE;
 
 use crate::objects::meta;
 use crate::objects::storage::quantity;
@@ -23,6 +24,8 @@ const MAX_LISTED_NODES: usize = 3;
 /// Why there is no volume for a claim.
 #[derive(Debug, PartialEq, thiserror::Error)]
 pub enum Rejection {
+    #[error("the scheduler has not chosen a node yet")]
+    Unscheduled,
     /// Another node may do.
     #[error("node {0:?} keeps no volumes: it is not there, or its agent has not said where")]
     Node(String),
@@ -46,10 +49,6 @@ pub fn requested_shape(claim: &PersistentVolumeClaim) -> Shape {
 /// Returns the capacity in the claim's status.
 pub fn granted(claim: &PersistentVolumeClaim) -> Option<Quantity> {
     claim.status.as_ref()?.capacity.as_ref()?.get("storage")?.0.parse().ok()
-}
-
-pub fn waits_for_scheduler(claim: &PersistentVolumeClaim, class: &StorageClass) -> bool {
-    waits_for_consumer(class) && meta::annotation(&claim.metadata, SELECTED_NODE).is_none()
 }
 
 fn why_unusable(node: &Node) -> Option<String> {
@@ -90,11 +89,7 @@ pub fn volume(
     if selector.match_labels.iter().flatten().count() + selector.match_expressions.iter().flatten().count() > 0 {
         return Err(Rejection::Never("a claim with a selector is for a volume that exists, and none matches it"));
     }
-    let Some(chosen) = meta::annotation(&claim.metadata, SELECTED_NODE) else {
-        let why =
-            "a local volume is made where its first pod runs: the class needs volumeBindingMode WaitForFirstConsumer";
-        return Err(Rejection::Never(why));
-    };
+    let chosen = meta::annotation(&claim.metadata, SELECTED_NODE).ok_or(Rejection::Unscheduled)?;
     let node = node(chosen).ok_or_else(|| Rejection::Node(chosen.to_owned()))?;
     let path = path_on(&node, &name(claim), mode).ok_or_else(|| Rejection::Node(chosen.to_owned()))?;
     let elsewhere =
@@ -126,6 +121,7 @@ pub fn volume(
                 fs_type: (mode == Some(Mode::Filesystem)).then(|| FILE_SYSTEM.to_owned()),
                 path,
             }),
+            mount_options: class.mount_options.clone(),
             node_affinity: Some(affinity(&node)),
             persistent_volume_reclaim_policy: Some(policy),
             storage_class_name: class.metadata.name.clone(),
@@ -202,8 +198,9 @@ mod tests {
         assert_eq!(requirement["values"], json!(["host-a"]));
 
         assert_eq!(provisioned(json!({}), Some("b")), Err(Rejection::Node("b".to_owned())));
+        assert_eq!(provisioned(json!({}), None), Err(Rejection::Unscheduled));
         let selecting = json!({"selector": {"matchLabels": {"data": "old"}}});
-        for (spec, chosen) in [(json!({}), None), (json!({"volumeMode": "Block"}), Some("a")), (selecting, Some("a"))] {
+        for (spec, chosen) in [(json!({"volumeMode": "Block"}), Some("a")), (selecting, Some("a"))] {
             assert!(matches!(provisioned(spec, chosen), Err(Rejection::Never(_))));
         }
     }
@@ -223,7 +220,7 @@ mod tests {
                 object(json!({"metadata": {"annotations": {FOLDER: "/data", sized::ROOM: json!(room).to_string()}}}));
             assert_eq!(why_no_node_is_usable([&node].into_iter()).is_none(), room == Room::Bytes(0));
             let origin = Origin {
-                source: sized::Source::Volume("v".into()),
+                source: keelson_volume::image::Source::Volume("v".into()),
                 node: source_node.into(),
                 shape: requested_shape(&claim),
             };

@@ -5,11 +5,13 @@ use std::time::Duration;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::StorageClass;
+use keelson_client::local_volumes::{image_mode, state_of};
 use keelson_client::reference;
 use keelson_formats::durations;
 use keelson_objects::storage::kept::{self, KEEP_DELETED, OWNER};
 use keelson_objects::storage::sized::{self, SOURCE_NODE};
 use keelson_objects::storage::{PROVISIONER as ASKED, SELECTED_NODE, directories};
+use keelson_volume::{Activity, mount_options};
 use serde_json::json;
 
 use super::plan::{self, Rejection};
@@ -17,7 +19,7 @@ use super::{Provisioner, keeping};
 use crate::framework::Error;
 use crate::objects::meta;
 use crate::objects::storage::bound_volume;
-use crate::volumes::origins::{DataSource, Origin, is_created, is_moving};
+use crate::volumes::origins::{DataSource, Origin, is_created};
 use crate::volumes::writes::Write;
 
 const FAILED: &str = "ProvisioningFailed";
@@ -63,7 +65,6 @@ impl Provisioner {
         }
         match origin.transpose() {
             Err(why) => Ok(self.writer.apply(warning(why)).await?),
-            Ok(_) if plan::waits_for_scheduler(claim, class) => Ok(()),
             Ok(origin) => self.create(claim, class, origin.as_ref()).await,
         }
     }
@@ -76,8 +77,11 @@ impl Provisioner {
             Some(DataSource::Snapshot(name)) => Origin::read_snapshot(&self.client, namespace, name).await?,
             Some(DataSource::Claim(name)) => {
                 match self.claims.get(namespace, name).and_then(|source| bound_volume(&self.volumes, &source)) {
-                    Some(volume) if !is_created(&volume) || is_moving(&volume) => {
-                        Err(format!("the volume of the claim {name:?} is still being created or moved"))
+                    Some(volume) if !is_created(&volume) => {
+                        Err(format!("the volume of the claim {name:?} is still being created"))
+                    }
+                    Some(volume) if let Err(state) = state_of(&volume).may_begin(Activity::Clone) => {
+                        Err(format!("the volume of the claim {name:?} is {state}"))
                     }
                     volume => Origin::of_claim(name, volume.as_deref()),
                 }
@@ -103,6 +107,7 @@ impl Provisioner {
         let about = reference(claim);
         let mut volume = match plan::volume(claim, class, origin, |node| self.nodes.get("", node)) {
             Ok(volume) => volume,
+            Err(Rejection::Unscheduled) => return Ok(()),
             Err(rejection) => {
                 self.events.warning(&about, FAILED, failure(class, &rejection.to_string()));
                 if !matches!(rejection, Rejection::Never(_)) {
@@ -123,6 +128,15 @@ impl Provisioner {
             Ok(volume) => {
                 let message = format!("Successfully provisioned volume {}", meta::name(&volume.metadata));
                 self.events.normal(&about, "ProvisioningSucceeded", message);
+                let (_, ignored) =
+                    mount_options::parse(class.mount_options.as_deref().unwrap_or_default(), image_mode(&volume));
+                if !ignored.is_empty() {
+                    let message = format!(
+                        "These mountOptions of the class have no effect on this volume: {:.300}",
+                        ignored.join(", ")
+                    );
+                    self.events.warning(&about, "MountOptionsIgnored", message);
+                }
                 Ok(())
             }
         }

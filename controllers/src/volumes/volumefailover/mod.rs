@@ -1,4 +1,5 @@
-//! Switches volumes to their standby when their node is lost. [`keelson_standby`] describes the whole protocol, and takes the decisions.
+//! Switches volumes to their standby when their node or their disk is lost, and says whether that would work now.
+//! [`keelson_volume::standby`] describes the whole protocol, and takes the decisions.
 
 mod set_aside;
 mod view;
@@ -8,29 +9,31 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
-use keelson_client::local_volumes::{image_mode, node_of};
+use keelson_client::local_volumes::{health, image_mode, node_of, state_of};
 use keelson_client::workqueue::WorkQueue;
-use keelson_client::{Cached as _, ObjectKey};
-use keelson_objects::fencing::Fence;
-use keelson_objects::storage::damage::VOLUMES_LOST;
-use keelson_objects::storage::moves::Arrival;
-use keelson_standby::controller::{Health, Step, next_step};
-use keelson_standby::{
-    ABANDONED, ANNOTATIONS, FAILOVER, Loss, MAX_DATA_LOSS, REQUEST, SUPERSEDED, Superseded, UNPLACED,
+use keelson_client::{Cached as _, DeleteOptions, ObjectKey};
+use keelson_volume::annotation;
+use keelson_volume::failover::{Health, Obstacle, Step, next_step};
+use keelson_volume::moves::Arrival;
+use keelson_volume::standby::{
+    ABANDONED, ANNOTATIONS, FAILOVER, Loss, MAX_DATA_LOSS, PROTECTION, Protection, REQUEST, SUPERSEDED, Superseded,
 };
 use serde_json::json;
 
 use super::switch;
 use super::writes::{Write, Writer};
 use crate::framework::{Context, Entry, Error, Reconciler, entry, follow};
-use crate::objects::storage::{Item, bound_volume};
-use crate::objects::{meta, nodes};
-use view::{Caches, View, limit_of};
+use crate::objects::storage::{Item, bound_volume, claims_of_pod, max_data_loss};
+use crate::objects::{Pod, meta, nodes, pods};
+use view::{Caches, View};
 
 const WORKERS: usize = 4;
 /// While a failover waits for pods to go, the caches are read again after this time.
 const POLL: Duration = Duration::from_millis(200);
-const SLOW_POLL: Duration = Duration::from_secs(5);
+/// A volume's protection depends on many objects, and is checked at this interval.
+const SLOW_POLL: Duration = Duration::from_secs(3);
+/// It is not 0, with which a pod would leave the API before its end.
+const GRACE_SECONDS: i64 = 1;
 
 const NAME: &str = "volume-failover-controller";
 pub const ENTRY: Entry = Entry { name: NAME, prepare: |_| entry::ready(start) };
@@ -42,6 +45,7 @@ async fn start(context: Arc<Context>) {
         claims: context.informer(),
         pods: context.informer(),
         nodes: context.informer(),
+        unused_since: Default::default(),
     };
     tokio::join!(caches.volumes.synced(), caches.claims.synced(), caches.pods.synced(), caches.nodes.synced());
     let controller = Arc::new(Controller { caches, writer: Writer::new(&context, NAME) });
@@ -50,19 +54,17 @@ async fn start(context: Arc<Context>) {
 }
 
 async fn follow_changes(controller: Arc<Controller>, queue: WorkQueue<Item>) {
-    let Caches { volumes, claims, nodes, .. } = &controller.caches;
+    let Caches { volumes, claims, nodes, pods, .. } = &controller.caches;
     let is_involved =
         |it: &PersistentVolume| ANNOTATIONS.iter().any(|key| meta::annotation(&it.metadata, key).is_some());
     let asks = |it: &PersistentVolumeClaim| {
         [REQUEST, MAX_DATA_LOSS].iter().any(|key| meta::annotation(&it.metadata, key).is_some())
     };
-    let is_unwell = |node: &Node| {
-        let has_lost = nodes::condition(node, VOLUMES_LOST).is_some_and(|it| it.status == "True");
-        has_lost || !nodes::is_ready(node) || Fence::of(&node.metadata.annotations).is_some()
-    };
+    let is_unwell = |node: &Node| health(Some(node)) != Health::Healthy;
+    let has_claims = |pod: &Pod| !pods::node_name(pod).is_empty() && !claims_of_pod(pod).is_empty();
     let queue_group = |volume: &PersistentVolume| {
         queue.add(Item::Volume(volume.key()));
-        switch::state(volume).members().iter().for_each(|name| queue.add(Item::Volume(ObjectKey::new("", name))));
+        state_of(volume).members().iter().for_each(|name| queue.add(Item::Volume(ObjectKey::new("", name))));
     };
     let queue_volumes = |node: &Node| {
         let is_here = |it: &&Arc<PersistentVolume>| node_of(it) == node.metadata.name.as_deref() && is_involved(it);
@@ -72,6 +74,7 @@ async fn follow_changes(controller: Arc<Controller>, queue: WorkQueue<Item>) {
         follow::present(volumes, is_involved, queue_group),
         follow::present(claims, asks, |claim| queue.add(Item::Claim(claim.key()))),
         follow::present(nodes, is_unwell, queue_volumes),
+        follow::present(pods, has_claims, |pod| controller.caches.note_use(pod)),
     );
 }
 
@@ -87,7 +90,7 @@ impl Controller {
             && bound_volume(&self.caches.volumes, claim).is_some_and(|volume| image_mode(&volume).is_none());
         let unfit =
             is_unfit.then(|| "only a claim of the class sized has a standby; see `keelson volume convert`".to_owned());
-        let Some(why) = limit_of(claim).err().or(unfit) else { return Ok(()) };
+        let Some(why) = max_data_loss(claim).err().or(unfit) else { return Ok(()) };
         Ok(self.writer.apply(Write::warn(claim, "InvalidStandby", why)).await?)
     }
 
@@ -99,12 +102,14 @@ impl Controller {
         }
     }
 
-    fn explain(&self, View { object, volume, .. }: &View, why: &str) -> Write {
+    fn explain(&self, View { object, volume, situation, .. }: &View, why: &Obstacle) -> Write {
         let claim = crate::objects::storage::claim_key(object).unwrap_or_default();
+        let trouble = match situation.bad_copy() {
+            Some(state) => format!("The volume is {state}, and"),
+            None => format!("The node {} is down, and the volume", volume.node),
+        };
         let message = format!(
-            "The node {} is down, and the volume does not fail over by itself: {why}. To give up its latest writes, type: \
-             keelson volume failover {claim}",
-            volume.node
+            "{trouble} does not fail over by itself: {why}. To go on with the standby's copy, type: keelson volume failover {claim}"
         );
         self.warning(object, "VolumeFailoverWaits", message)
     }
@@ -148,18 +153,32 @@ impl Controller {
         }
     }
 
+    /// Neither a PodDisruptionBudget nor a long grace period protects a pod whose writes are lost.
+    async fn stop(&self, users: &[Arc<Pod>]) -> Result<(), Error> {
+        for pod in users.iter().map(|pod| &pod.metadata) {
+            if pod.deletion_grace_period_seconds.is_none_or(|seconds| seconds > GRACE_SECONDS) {
+                let how = DeleteOptions::of_uid(meta::uid(pod)).grace_period_seconds(GRACE_SECONDS);
+                self.writer.client.namespaced::<Pod>(meta::namespace(pod)).delete(meta::name(pod), &how).await?;
+            }
+        }
+        Ok(())
+    }
+
     async fn advance(&self, mut view: View) -> Result<Option<Duration>, Error> {
         if next_step(&view.volume, &view.situation) == Step::ReadFresh {
             view.refresh(&self.writer.client).await?;
         }
-        let View { object, volume, members, situation } = &view;
+        let View { object, volume, members, users, situation } = &view;
         // The pods of a node that has just been fenced are about to be deleted.
         let awaits_pods = situation.primary == Health::Fenced && situation.is_in_use;
         let is_early =
             awaits_pods && self.caches.nodes.get("", &volume.node).is_some_and(|node| nodes::is_ready(&node));
-        let mut writes = match next_step(volume, situation) {
+        let step = next_step(volume, situation);
+        let is_at_rest = matches!(step, Step::Nothing | Step::Explain(_)) && !is_early;
+        let mut writes = match step {
             Step::Explain(why) if !is_early => vec![self.explain(&view, &why)],
             Step::Nothing | Step::ReadFresh | Step::Explain(_) => Vec::new(),
+            Step::StopPods => self.stop(users).await.map(|()| Vec::new())?,
             Step::Mark(member, failover) => vec![Write::annotate(&*members[member], json!({FAILOVER: failover}))],
             Step::Unmark => vec![Write::annotate(&**object, json!({FAILOVER: null}))],
             Step::Abandon(abandoned) => vec![Write::annotate(&**object, json!({FAILOVER: null, ABANDONED: abandoned}))],
@@ -169,16 +188,18 @@ impl Controller {
                 vec![Write::annotate(&**object, json!({SUPERSEDED: null}))]
             }
         };
-        let unplaced = meta::annotation(&object.metadata, UNPLACED);
+        let obstacle = situation.protection().err().map(|obstacle| obstacle.to_string());
+        let protection = volume.pair.as_ref().map(|_| Protection { obstacle });
+        // The write would make the steps of a switch conflict.
+        let is_switching = volume.failover.is_some() || volume.moves.holds_pods();
+        if is_at_rest && !is_switching && protection != annotation(&object.metadata.annotations, PROTECTION) {
+            writes.push(Write::annotate(&**object, json!({PROTECTION: protection})));
+        }
+        let unplaced = volume.unplaced.as_ref().filter(|_| volume.pair.is_none());
         writes
             .extend(unplaced.map(|why| self.warning(object, "NoStandby", format!("The volume has no standby: {why}"))));
         self.writer.apply_in_order(writes).await?;
-        Ok(match situation.primary {
-            _ if !volume.is_leader() => None,
-            _ if awaits_pods || volume.failover.is_some() => Some(POLL),
-            Health::Healthy => None,
-            Health::Down | Health::Fenced => Some(SLOW_POLL),
-        })
+        Ok(volume.pair.as_ref().map(|_| if awaits_pods || volume.failover.is_some() { POLL } else { SLOW_POLL }))
     }
 }
 

@@ -10,7 +10,7 @@ use keelson_client::storage::claim_of;
 use keelson_objects::storage::directories::NODE;
 use keelson_objects::storage::sized::PROVISIONER;
 use keelson_objects::storage::snapshots::{FINALIZER, handle};
-use keelson_standby::{SET_ASIDE, SetAside, Superseded};
+use keelson_volume::standby::{SET_ASIDE, SetAside, Superseded};
 use serde_json::json;
 
 use crate::objects::meta;

@@ -1,29 +1,32 @@
 //! Reads a volume's [`Situation`] from the caches, and the parts that must not be stale from the API server.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 use keelson_client::informer::Informer;
-use keelson_client::local_volumes::node_of;
+use keelson_client::local_volumes::{health, state_of};
 use keelson_client::storage::claim_of;
 use keelson_client::{Client, Error, ListOptions, ObjectKey};
-use keelson_objects::fencing::Fence;
-use keelson_objects::storage::damage::VOLUMES_LOST;
-use keelson_standby::controller::{Health, Situation};
-use keelson_standby::{MAX_DATA_LOSS, REQUEST, Volume, max_data_loss};
+use keelson_fencing::binding::Binding;
+use keelson_fencing::membership::NEEDED_FOR_QUORUM;
+use keelson_volume::Volume;
+use keelson_volume::failover::Situation;
+use parking_lot::Mutex;
+use tokio::time::Instant;
 
-use crate::objects::storage::{CLAIM, belongs_to, claim_key, claims_of_pod};
-use crate::objects::{Pod, meta, nodes, pods};
-use crate::volumes::evictions::is_bound;
-use crate::volumes::switch::state;
+use crate::objects::storage::{CLAIM, belongs_to, claim_key, claims_of_pod, max_data_loss};
+use crate::objects::{Pod, meta, pods};
 
 pub struct Caches {
     pub volumes: Informer<PersistentVolume>,
     pub claims: Informer<PersistentVolumeClaim>,
     pub pods: Informer<Pod>,
     pub nodes: Informer<Node>,
+    /// The keys are the names of leaders.
+    pub unused_since: Mutex<HashMap<String, Instant>>,
 }
 
 pub struct View {
@@ -31,23 +34,9 @@ pub struct View {
     pub volume: Volume,
     /// The objects of the situation's group.
     pub members: Vec<Arc<PersistentVolume>>,
+    /// The pods that have a member on the primary.
+    pub users: Vec<Arc<Pod>>,
     pub situation: Situation,
-}
-
-pub fn limit_of(claim: &PersistentVolumeClaim) -> Result<Option<Duration>, String> {
-    max_data_loss(meta::annotation(&claim.metadata, REQUEST), meta::annotation(&claim.metadata, MAX_DATA_LOSS))
-}
-
-pub fn health(node: Option<&Node>, volume: &Volume) -> Health {
-    let Some(node) = node else { return Health::Down };
-    let lost = nodes::condition(node, VOLUMES_LOST).and_then(|it| it.message.as_deref()).unwrap_or_default();
-    if Fence::of(&node.metadata.annotations).is_some_and(|fence| fence.stopped) {
-        Health::Fenced
-    } else if !nodes::is_ready(node) || volume.members().iter().any(|member| lost.contains(member)) {
-        Health::Down
-    } else {
-        Health::Healthy
-    }
 }
 
 /// A pod that is being deleted counts, since only its node can say that it has stopped.
@@ -63,35 +52,62 @@ impl Caches {
 
     pub fn view(&self, key: &ObjectKey) -> Option<View> {
         let store = self.volumes.store();
-        let object = store.get_key(key)?.clone();
-        let volume = state(&object);
+        let Some(object) = store.get_key(key).cloned() else {
+            self.unused_since.lock().remove(&*key.name);
+            return None;
+        };
+        let volume = state_of(&object);
         let members = Vec::from_iter(volume.members().iter().filter_map(|it| store.get("", it).cloned()));
         let claims = members.iter().filter_map(|member| claim_key(member));
-        let users = Vec::from_iter(claims.flat_map(|claim| self.pods.by_index(CLAIM, &claim)));
-        let limits = members.iter().map(|member| limit_of(&*self.claim(member)?).ok()?);
+        let mut users = Vec::from_iter(claims.flat_map(|claim| self.pods.by_index(CLAIM, &claim)));
+        users.retain(|pod| may_write_on(pod, &volume.node));
+        let started = || users.iter().filter(|pod| self.may_have_run(pod));
+        let primary = self.nodes.get("", &volume.node);
+        let limits = members.iter().map(|member| max_data_loss(&*self.claim(member)?).ok()?);
         let standby = volume.standby().and_then(|node| self.nodes.get("", node));
         let situation = Situation {
-            group: members.iter().map(|member| state(member)).collect(),
-            primary: health(self.nodes.get("", &volume.node).as_deref(), &volume),
-            is_in_use: users.iter().any(|pod| may_write_on(pod, &volume.node)),
+            group: members.iter().map(|member| state_of(member)).collect(),
+            primary: health(primary.as_deref()),
+            standby: health(standby.as_deref()),
+            is_in_use: !users.is_empty(),
+            has_unfenced_pod: started().any(|pod| pods::lease_binding(pod).lease().is_none()),
+            unused_for: self.unused_for(&volume.name, volume.is_leader() && started().next().is_none()),
+            is_needed_for_quorum: primary
+                .is_some_and(|node| meta::annotation(&node.metadata, NEEDED_FOR_QUORUM).is_some()),
             is_fresh: false,
             max_loss: limits.min().flatten(),
-            is_tied: users.iter().any(|pod| !pods::is_finished(pod) && self.is_tied(pod, &volume)),
             is_standby_cordoned: standby.and_then(|node| node.spec.as_ref()?.unschedulable) == Some(true),
             now: Timestamp::now().as_microsecond().unsigned_abs(),
         };
-        Some(View { object, volume, members, situation })
+        Some(View { object, volume, members, users, situation })
     }
 
-    /// Returns true if the pod has a lasting volume on this one's node that is not in its group.
-    fn is_tied(&self, pod: &Pod, volume: &Volume) -> bool {
-        let sources = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
-        let claims = sources.filter_map(|source| source.persistent_volume_claim.as_ref());
-        let keys = claims.map(|claim| meta::join_key(meta::namespace(&pod.metadata), &claim.claim_name));
-        keys.flat_map(|key| self.volumes.by_index(CLAIM, &key)).any(|other| {
-            let is_member = volume.members().iter().any(|member| member == meta::name(&other.metadata));
-            is_bound(&other) && node_of(&other) == Some(&volume.node) && !is_member
-        })
+    /// Returns true if the pod may have started. An agent that fences pods binds one to its lease first.
+    fn may_have_run(&self, pod: &Pod) -> bool {
+        let is_capable = |node: Arc<Node>| meta::annotation(&node.metadata, keelson_fencing::CAPABLE).is_some();
+        let waits =
+            pods::is_fenced(pod) && pods::lease_binding(pod) == Binding::Undecided && pods::phase(pod) == "Pending";
+        !waits || !self.nodes.get("", pods::node_name(pod)).is_some_and(is_capable)
+    }
+
+    /// Notes a change of a pod, which may be gone again before its volumes are reconciled.
+    pub fn note_use(&self, pod: &Pod) {
+        let mut unused = self.unused_since.lock();
+        if !unused.is_empty() && self.may_have_run(pod) {
+            for volume in claims_of_pod(pod).iter().flat_map(|claim| self.volumes.by_index(CLAIM, claim)) {
+                state_of(&volume).members().iter().for_each(|name| _ = unused.remove(name));
+            }
+        }
+    }
+
+    /// Returns for how long a leader's group has been seen without a pod that could write.
+    fn unused_for(&self, name: &str, is_unused: bool) -> Duration {
+        let mut unused = self.unused_since.lock();
+        if !is_unused {
+            unused.remove(name);
+            return Duration::ZERO;
+        }
+        unused.entry(name.to_owned()).or_insert_with(Instant::now).elapsed()
     }
 }
 
@@ -101,7 +117,7 @@ impl View {
         let bound = client.all::<Pod>().list(&ListOptions::fields(format!("spec.nodeName={node}"))).await?.items;
         let mut used = bound.iter().filter(|pod| may_write_on(pod, node)).flat_map(claims_of_pod);
         self.situation.is_in_use = used.any(|claim| claims.contains(&claim));
-        self.situation.primary = health(client.all::<Node>().find(node).await?.as_ref(), &self.volume);
+        self.situation.primary = health(client.all::<Node>().find(node).await?.as_ref());
         self.situation.is_fresh = true;
         Ok(())
     }

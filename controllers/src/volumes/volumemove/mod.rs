@@ -1,7 +1,5 @@
 //! Stops the pods of a local volume that has been copied, and points the volume to its new node.
-//! [`keelson_objects::storage::moves`] describes the whole protocol.
-
-mod plan;
+//! [`keelson_volume::moves`] describes the whole protocol.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,11 +8,12 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use keelson_client::events::EventRecorder;
 use keelson_client::informer::Informer;
-use keelson_client::local_volumes::{annotate, node_of};
+use keelson_client::local_volumes::{annotate, node_of, state_of};
 use keelson_client::storage::claim_of;
 use keelson_client::workqueue::WorkQueue;
 use keelson_client::{Cached as _, Client, DeleteOptions, ObjectKey, Patch, reference};
-use keelson_objects::storage::moves::{self, Arrival, Failure, MOVE, REQUEST, State};
+use keelson_volume::mover::{self, Situation, Step};
+use keelson_volume::moves::{self, Arrival, Failure, MOVE, REQUEST, State};
 use serde_json::json;
 
 use super::evictions::{self, is_bound};
@@ -24,7 +23,6 @@ use super::writes::REPEAT_EVENT;
 use crate::framework::{Context, Entry, Error, Reconciler, entry, follow};
 use crate::objects::storage::{CLAIM, claims_of_pod};
 use crate::objects::{Pod, meta, pods};
-use plan::{Situation, Step, Volume};
 
 const WORKERS: usize = 2;
 const POLL: Duration = Duration::from_millis(500);
@@ -50,7 +48,7 @@ async fn start(context: Arc<Context>) {
 
 /// Queues the volumes that move or have moved, when they change or a pod waits for them.
 async fn follow_changes(mover: Arc<Mover>, queue: WorkQueue<ObjectKey>) {
-    let is_involved = |volume: &PersistentVolume| State::of(&volume.metadata.annotations) != State::default();
+    let is_involved = |volume: &PersistentVolume| state_of(volume).moves != State::default();
     let waits_with_claims = |pod: &Pod| pods::phase(pod) == "Pending" && !claims_of_pod(pod).is_empty();
     let queue_volumes = |pod: &Pod| {
         mover.volumes_of(pod).iter().filter(|volume| is_involved(volume)).for_each(|volume| queue.add(volume.key()));
@@ -69,9 +67,13 @@ struct Mover {
     events: EventRecorder,
 }
 
-fn summarize(volume: &PersistentVolume) -> Option<Volume> {
-    let (name, node) = (meta::name(&volume.metadata).to_owned(), node_of(volume)?.to_owned());
-    Some(Volume { name, node, state: State::of(&volume.metadata.annotations) })
+fn summarize(pod: &Pod) -> mover::Pod {
+    mover::Pod {
+        name: meta::name(&pod.metadata).to_owned(),
+        node: pods::node_name(pod).to_owned(),
+        created: meta::created(&pod.metadata).as_second(),
+        has_controller: meta::controller_of(&pod.metadata).is_some(),
+    }
 }
 
 impl Mover {
@@ -84,22 +86,21 @@ impl Mover {
     }
 
     /// Returns `None` if the volume is not a local one.
-    fn situation(&self, volume: &PersistentVolume) -> Option<Situation> {
-        let users = evictions::users(&self.pods, volume);
+    fn situation(&self, volume: &PersistentVolume, users: &[Arc<Pod>]) -> Option<Situation> {
         let others = users
             .iter()
             .flat_map(|pod| self.volumes_of(pod))
             .filter(|other| other.metadata.name != volume.metadata.name);
         let is_cordoned = |node: Arc<Node>| node.spec.as_ref().is_some_and(|spec| spec.unschedulable == Some(true));
-        let summary = summarize(volume)?;
-        let target = summary.state.current.as_ref().and_then(|current| self.nodes.get("", &current.to));
+        let summary = state_of(volume);
+        let target = summary.moves.current.as_ref().and_then(|current| self.nodes.get("", &current.to));
         Some(Situation {
             volume: summary,
             is_target_open: target.map(is_cordoned) == Some(false),
             is_deleted: volume.metadata.deletion_timestamp.is_some(),
             is_node_cordoned: self.nodes.get("", node_of(volume)?).map(is_cordoned),
-            siblings: others.filter_map(|other| summarize(&other)).collect(),
-            pods: users,
+            siblings: others.filter(|other| node_of(other).is_some()).map(|other| state_of(&other)).collect(),
+            pods: users.iter().map(|pod| summarize(pod)).collect(),
         })
     }
 
@@ -118,11 +119,8 @@ impl Reconciler for Mover {
 
     async fn reconcile(&self, key: &ObjectKey) -> Result<Option<Duration>, Error> {
         let Some(volume) = self.volumes.get_key(key) else { return Ok(None) };
-        // A failover either ends the move, or is abandoned and lets it go on.
-        if switch::state(&volume).failover.is_some() {
-            return Ok(None);
-        }
-        let Some(situation) = self.situation(&volume) else { return Ok(None) };
+        let users = evictions::users(&self.pods, &volume);
+        let Some(situation) = self.situation(&volume, &users) else { return Ok(None) };
         let (now, from) = (Timestamp::now().as_second(), &situation.volume.node);
         let subject = claim_of(&volume).filter(|_| is_bound(&volume)).cloned().unwrap_or_else(|| reference(&*volume));
         match situation.next_step(now) {
@@ -134,9 +132,9 @@ impl Reconciler for Mover {
             Step::Return(node) => drop(annotate(&self.client, &volume, json!({REQUEST: node})).await?),
             Step::Evict(indexes) => {
                 let since =
-                    situation.volume.state.current.as_ref().and_then(|current| current.stopping_since).unwrap_or(now);
+                    situation.volume.moves.current.as_ref().and_then(|current| current.stopping_since).unwrap_or(now);
                 let is_event_due = now.abs_diff(since) % REPEAT_EVENT.as_secs() <= RETRY_DELAY.as_secs();
-                for pod in indexes.into_iter().map(|index| &situation.pods[index]) {
+                for pod in indexes.into_iter().map(|index| &users[index]) {
                     if let Err(message) = evictions::evict(&self.client, pod).await
                         && is_event_due
                     {
@@ -160,7 +158,7 @@ impl Reconciler for Mover {
                 self.events.warning(&subject, "VolumeMoveFailed", event);
             }
             Step::Delete(indexes) => {
-                for pod in indexes.into_iter().map(|index| &situation.pods[index].metadata) {
+                for pod in indexes.into_iter().map(|index| &users[index].metadata) {
                     let api = self.client.namespaced::<Pod>(meta::namespace(pod));
                     api.delete(meta::name(pod), &DeleteOptions::of_uid(meta::uid(pod))).await?;
                 }

@@ -2,18 +2,18 @@
 
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 use keelson_client::Cached as _;
-use keelson_client::local_volumes::path_on;
+use keelson_client::local_volumes::{path_on, state_of};
 use keelson_client::snapshots::VolumeSnapshot;
-use keelson_objects::storage::sized::{
-    Action, FILE_SYSTEM, Mode, OPERATION, OPERATION_FAILURE, Operation, ROLL_BACK_TO, Source, State,
-};
+use keelson_objects::storage::sized::{FILE_SYSTEM, Mode, OPERATION_FAILURE, ROLL_BACK_TO};
 use keelson_objects::storage::snapshots::SCHEDULED;
+use keelson_volume::Activity;
+use keelson_volume::image::{Action, OPERATION, Operation, Source};
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
 
 use crate::objects::meta;
 use crate::objects::storage::{Notice, quantity};
-use crate::volumes::origins::{Origin, is_moving};
+use crate::volumes::origins::Origin;
 use crate::volumes::writes::{Verb, Write};
 
 pub const WAITS: &str = "VolumeOperationWaits";
@@ -25,7 +25,7 @@ pub fn begin_rollback(
     snapshot: Result<Origin, String>,
     all: &[VolumeSnapshot],
 ) -> Vec<Write> {
-    let is_busy = volume.is_some_and(|volume| State::of(&volume.metadata.annotations).operation.is_some());
+    let is_busy = volume.is_some_and(|volume| state_of(volume).image.operation.is_some());
     let Some(prefix) = id_prefix(claim).filter(|_| !is_busy) else { return Vec::new() };
     let source = |snapshot: &VolumeSnapshot| snapshot.spec.source.persistent_volume_claim_name.clone();
     let named = all.iter().find(|it| it.metadata.name.as_deref() == meta::annotation(&claim.metadata, ROLL_BACK_TO));
@@ -61,9 +61,9 @@ fn validate_rollback(
     let Origin { source: Source::Snapshot(snapshot), node, .. } = snapshot?.fitting(image.shape)? else {
         return Err("the source is not a snapshot".to_owned());
     };
-    if volume.is_some_and(is_moving) {
-        return Err("the volume is being moved".to_owned());
-    }
+    volume
+        .map_or(Ok(()), |it| state_of(it).may_begin(Activity::RollBack))
+        .map_err(|state| format!("the volume is {state}"))?;
     if node != image.node {
         return Err(format!(
             "the snapshot is on the node {node}, and the volume on {}: move the volume back first",
@@ -100,7 +100,7 @@ pub fn end(
     claim: Option<&PersistentVolumeClaim>,
     node: Option<&Node>,
 ) -> Option<Vec<Write>> {
-    let state = State::of(&volume.metadata.annotations);
+    let state = state_of(volume).image;
     let Some(Operation { id, action }) = &state.operation else { return Some(Vec::new()) };
     let removal = Write::annotate(volume, json!({OPERATION: null}));
     let Action::Convert { class, capacity } = action else {
@@ -125,8 +125,10 @@ pub fn end(
 
 #[cfg(test)]
 mod tests {
-    use keelson_objects::storage::sized::{REPORT, Shape, is_image};
-    use keelson_objects::storage::{directories, moves};
+    use keelson_objects::storage::directories;
+    use keelson_objects::storage::sized::{Shape, is_image};
+    use keelson_volume::image::REPORT;
+    use keelson_volume::moves;
 
     use super::*;
     use crate::objects::fixtures::object;
@@ -146,7 +148,7 @@ mod tests {
     fn request(cluster: &mut Cluster, snapshot: Option<&str>) -> Option<Operation> {
         cluster.annotate("data", json!({ROLL_BACK_TO: snapshot}));
         cluster.settle(plan);
-        State::of_value(&cluster.get("pv-data")).operation
+        keelson_volume::Volume::of_value(&cluster.get("pv-data")).image.operation
     }
 
     #[test]
@@ -195,7 +197,7 @@ mod tests {
     fn a_rollback_that_cannot_happen_is_rejected() {
         for (change, expected) in [
             (json!({"metadata": {"labels": {directories::NODE: "b"}}}), "move the volume back"),
-            (json!({"metadata": {"annotations": {moves::REQUEST: "b"}}}), "being moved"),
+            (json!({"metadata": {"annotations": {moves::REQUEST: "b"}}}), "moving to another node"),
             (json!({"spec": {"volumeMode": "Block"}}), "volumeMode"),
             (json!({"spec": {"local": {"fsType": null}}}), "keelson volume convert"),
         ] {

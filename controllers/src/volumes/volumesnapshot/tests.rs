@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use keelson_client::Object;
 use keelson_objects::storage::directories::NODE;
-use keelson_objects::storage::sized::{PROVISIONER, SOURCE};
+use keelson_objects::storage::sized::PROVISIONER;
 use keelson_objects::storage::snapshots::{EVERY, GIVEN_UP, KEEP, TOGETHER};
+use keelson_volume::image::SOURCE;
 use serde_json::json;
 
 use super::view::{MAX_SNAPSHOTS, View};

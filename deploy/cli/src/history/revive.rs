@@ -5,6 +5,7 @@ use std::collections::HashSet;
 use keelson_objects::meta;
 use keelson_objects::storage::kept::UNDELETED_FROM;
 use keelson_objects::storage::{BETA_PROVISIONER, PROVISIONER, sized, snapshots};
+use keelson_volume::image;
 use serde_json::Value;
 
 use super::named::Named;
@@ -30,7 +31,7 @@ const CONTROLLERS_ANNOTATIONS: [&str; 5] = [
 /// These belong to one moment of a sized claim. A request for a rollback that came back would discard data a second time.
 const SIZED_CLAIM_ANNOTATIONS: [&str; 3] = [sized::ROLL_BACK_TO, sized::OPERATION_FAILURE, sized::SOURCE_NODE];
 /// The annotations that never come back from the history.
-const NOT_REVIVED: [&[&str]; 3] = [&CONTROLLERS_ANNOTATIONS, &SIZED_CLAIM_ANNOTATIONS, &sized::ANNOTATIONS];
+const NOT_REVIVED: [&[&str]; 3] = [&CONTROLLERS_ANNOTATIONS, &SIZED_CLAIM_ANNOTATIONS, &image::ANNOTATIONS];
 /// What others need to be there comes first. A new ResourceQuota admits nothing until it is counted, so it comes after all.
 const FIRST: [&str; 9] = [
     "limitranges",

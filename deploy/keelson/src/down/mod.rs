@@ -1,5 +1,6 @@
 //! `keelson down`: stops processes and containers, and unmounts what pods had; with `--purge` nothing of the cluster is left on the machine.
 
+mod handover;
 mod loop_devices;
 mod unmount;
 mod volumes;
@@ -61,6 +62,9 @@ pub async fn down(layout: &Layout, options: &Options) -> Result<()> {
         volumes::confirm_purge(layout, &cluster, &unmounted, options.yes).await?;
     }
     unit::cancel_start(layout)?;
+    if grace > 0 {
+        handover::to_standbys(layout, &cluster, grace).await;
+    }
     let mut progress = Progress::new(if purge { 5 } else { 3 });
     let facts = machine::facts();
     progress.step("Stopping the containers", stop_containers(layout, &cluster, &facts, grace)).await?;

@@ -5,16 +5,17 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
 use keelson_cli::{Error, Result, retry, say};
+use keelson_client::local_volumes::state_of;
 use keelson_client::{Client, DeleteOptions, ListOptions, Patch, Resource};
-use keelson_objects::storage::moves::{FOR_DRAIN, ON_DRAIN};
 use keelson_objects::surge;
+use keelson_volume::moves::{FOR_DRAIN, ON_DRAIN, TO_STANDBY};
 use serde_json::{Value, json};
 
+use crate::volume::claims::UNFINISHED;
 use crate::volume::moves::{Moves, arriving, bound_claim, claims_of, volumes_on};
 use crate::volume::snapshot;
 
 const PAUSE: Duration = Duration::from_millis(500);
-const UNFINISHED: &str = ",status.phase!=Succeeded,status.phase!=Failed";
 
 #[derive(Args)]
 pub struct Options {
@@ -26,7 +27,7 @@ pub struct Options {
     /// Evict without waiting for replacements, as kubectl drain does
     #[arg(long)]
     no_surge: bool,
-    /// Leave local volumes on the node, as for a reboot. Their pods wait until it is uncordoned
+    /// Leave local volumes on the node, as for a reboot. Their pods wait until it is uncordoned, unless a standby takes over
     #[arg(long)]
     keep_volumes: bool,
     /// How long pods may take to leave, counted from the last progress of a volume
@@ -47,6 +48,8 @@ pub enum Means {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Volumes {
     Stay,
+    /// Those with a standby change places with it if they can, and the others stay.
+    ToStandbys,
     /// Those that have a claim move, if another node can take them.
     MoveIfPossible,
     /// All move, also those of deleted claims, or the drain fails.
@@ -63,7 +66,8 @@ struct Resident {
     claims: Vec<String>,
 }
 
-async fn residents(client: &Client, node: &str, further_fields: &str) -> Result<Vec<Resident>> {
+async fn residents(client: &Client, node: &str, further_fields: Option<&str>) -> Result<Vec<Resident>> {
+    let further_fields = further_fields.map(|fields| format!(",{fields}")).unwrap_or_default();
     let which = ListOptions::fields(format!("spec.nodeName={node}{further_fields}"));
     let pods = client.all::<Pod>().list(&which).await;
     let resident = |pod: Pod| {
@@ -82,7 +86,7 @@ async fn residents(client: &Client, node: &str, further_fields: &str) -> Result<
 }
 
 async fn unmanaged(client: &Client, node: &str) -> Result<Vec<String>> {
-    let mut pods = residents(client, node, UNFINISHED).await?;
+    let mut pods = residents(client, node, Some(UNFINISHED)).await?;
     pods.retain(|pod| pod.controller.is_none() && !pod.is_leaving);
     Ok(pods.iter().map(|pod| format!("pod {}/{}", pod.namespace, pod.name)).collect())
 }
@@ -146,7 +150,7 @@ pub async fn evacuate(client: &Client, name: &str, seconds: u32) -> Result<()> {
 pub async fn command(client: &Client, options: &Options) -> Result<()> {
     let name = &options.name;
     cordon(client, name, options.force).await?;
-    let volumes = if options.keep_volumes { Volumes::Stay } else { Volumes::MoveIfPossible };
+    let volumes = if options.keep_volumes { Volumes::ToStandbys } else { Volumes::MoveIfPossible };
     let means = if options.no_surge { Means::Evict } else { Means::Surge };
     drain(client, name, means, volumes, options.timeout, |state| say!("  {state}")).await?;
     say!("{name} is drained. To use it again: kubectl uncordon {name}");
@@ -159,6 +163,12 @@ async fn request_moves(client: &Client, moves: &mut Moves<'_>, which: Volumes) -
         return Ok(());
     }
     for volume in volumes_on(client, moves.node).await? {
+        if which == Volumes::ToStandbys {
+            if state_of(&volume).pair.is_some() {
+                moves.request(&volume, TO_STANDBY).await?;
+            }
+            continue;
+        }
         let is_wanted = match bound_claim(&volume).as_ref().and_then(|claim| claim.split_once('/')) {
             Some((namespace, name)) => {
                 let claim = client.namespaced::<PersistentVolumeClaim>(namespace).find(name).await;
@@ -202,15 +212,15 @@ pub async fn drain(
         if moves.poll().await? {
             started = Instant::now();
         }
-        for (claim, failure) in
-            moves.failed.extract_if(.., |(_, failure)| !failure.had_begun && volumes != Volumes::MustMove)
-        {
+        for (claim, failure) in moves.failed.extract_if(.., |(_, failure)| {
+            volumes == Volumes::ToStandbys || (!failure.had_begun && volumes != Volumes::MustMove)
+        }) {
             say!("Warning: the volume of {claim} stays, and its pods will wait for {node}: {}", failure.message);
         }
         let advice =
             format!("type the command again, or drain with --keep-volumes; or keep the node: kubectl uncordon {node}");
         moves.check().map_err(|error| error.hint(advice))?;
-        let mut pods = residents(client, node, UNFINISHED).await?;
+        let mut pods = residents(client, node, Some(UNFINISHED)).await?;
         pods.retain(|pod| !matches!(pod.controller.as_deref(), Some("DaemonSet" | "Node")));
         let before = std::mem::take(&mut staying);
         for pod in &pods {
@@ -261,7 +271,7 @@ async fn send_away(client: &Client, pod: &Resident, means: Means) -> Result<Stri
 
 /// For a node whose agent will never confirm their end.
 pub async fn delete_all(client: &Client, node: &str) -> Result<()> {
-    for pod in residents(client, node, "").await? {
+    for pod in residents(client, node, None).await? {
         let at_once = DeleteOptions::of_uid(pod.uid).grace_period_seconds(0);
         unless_gone("delete a pod", client.namespaced::<Pod>(&pod.namespace).delete(&pod.name, &at_once).await)?;
     }

@@ -1,4 +1,4 @@
-//! `keelson node reboot`: drains, reboots and returns one machine after another. Volumes stay where they are.
+//! `keelson node reboot`: drains, reboots and returns one machine after another. Volumes without a standby stay where they are.
 
 use std::time::Duration;
 
@@ -98,7 +98,7 @@ async fn reboot(layout: &Layout, cluster: &Cluster, machine: &Machine, options: 
         for node in &nodes {
             cordon(&client, node, options.force).await?;
             let means = if options.no_surge { Means::Evict } else { Means::Surge };
-            drain::drain(&client, node, means, Volumes::Stay, options.timeout, |state| say!("  {state}")).await?;
+            drain::drain(&client, node, means, Volumes::ToStandbys, options.timeout, |state| say!("  {state}")).await?;
         }
         check_others().await?;
     }

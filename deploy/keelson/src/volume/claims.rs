@@ -9,6 +9,9 @@ use keelson_client::{Client, ListOptions, ObjectKey};
 use super::moves::bound_claim;
 use super::requests::retried;
 
+/// A field selector for pods.
+pub const UNFINISHED: &str = "status.phase!=Succeeded,status.phase!=Failed";
+
 #[derive(Args)]
 pub struct ClaimName {
     /// The PersistentVolumeClaim
@@ -60,7 +63,7 @@ impl Bound {
 }
 
 pub async fn unfinished_pods(client: &Client, namespace: &str) -> Result<Vec<Pod>> {
-    let unfinished = ListOptions::fields("status.phase!=Succeeded,status.phase!=Failed");
+    let unfinished = ListOptions::fields(UNFINISHED);
     let pods = client.namespaced::<Pod>(namespace);
     Ok(retried("list the pods", async || pods.list(&unfinished).await).await?.items)
 }

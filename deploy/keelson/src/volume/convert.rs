@@ -10,8 +10,10 @@ use keelson_client::local_volumes::{annotate, image_mode, node_of};
 use keelson_client::storage::{self, class_of_claim, class_of_volume};
 use keelson_formats::terminal::quoted;
 use keelson_objects::storage::kept::KEEP_DELETED;
-use keelson_objects::storage::sized::{self, Action, Mode, OPERATION, OPERATION_FAILURE, Operation, Shape};
+use keelson_objects::storage::sized::{self, Mode, OPERATION_FAILURE, Shape};
 use keelson_supervisor::cluster::Layout;
+use keelson_volume::Activity;
+use keelson_volume::image::{Action, OPERATION, Operation};
 use serde_json::json;
 
 use super::claims::{Bound, ClaimName};
@@ -68,7 +70,7 @@ async fn request(layout: &Layout, client: &Client, bound: &Bound, options: &Opti
     let node = node_of(&bound.volume)
         .ok_or_else(|| Error::new(format!("{key} is not a directory of the built-in provisioner")))?;
     require_class(client, &options.class).await?;
-    operation::check(client, bound, options.force).await?;
+    operation::check(client, bound, Activity::Convert, options.force).await?;
     let capacity = Mode::Filesystem.capacity_for(storage::request(&bound.claim).value().max(0).unsigned_abs());
     if let Some(used) = used_bytes(layout, node, name).await.filter(|used| *used > capacity) {
         return Err(Error::new(format!("{key} has {} of data, and would hold only {}", size(used), size(capacity)))

@@ -4,11 +4,12 @@ use clap::Args;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod};
 use keelson_cli::{Error, Result, in_time, say};
-use keelson_client::local_volumes::annotate;
+use keelson_client::local_volumes::{annotate, health, state_of};
 use keelson_client::{Client, DeleteOptions, ObjectKey};
-use keelson_objects::fencing::Fence;
-use keelson_objects::storage::damage::VOLUMES_LOST;
-use keelson_standby::{FAILOVER, Freshness, REQUEST, SET_ASIDE, Summary, Volume, controller};
+use keelson_objects::fencing::CONDITION;
+use keelson_volume::failover::{Health, Obstacle, Situation};
+use keelson_volume::standby::{FAILOVER, REQUEST, SET_ASIDE};
+use keelson_volume::{Summary, Volume, failover};
 use serde_json::json;
 use tokio::time::Instant;
 
@@ -29,10 +30,6 @@ pub struct Options {
     yes: bool,
 }
 
-fn state(volume: &PersistentVolume) -> Volume {
-    Volume::of_value(&json!(volume))
-}
-
 async fn read_volume(client: &Client, name: &str) -> Result<PersistentVolume> {
     retried("read a volume", async || client.all().get(name).await).await
 }
@@ -41,19 +38,17 @@ async fn find_node(client: &Client, name: &str) -> Result<Option<Node>> {
     retried("read a node", async || client.all().find(name).await).await
 }
 
-/// Returns the message of the node's condition if that is true.
-fn condition<'a>(node: &'a Node, kind: &str) -> Option<&'a str> {
-    let mut conditions = node.status.as_ref()?.conditions.iter().flatten();
-    conditions.find(|it| it.type_ == kind && it.status == "True").map(|it| it.message.as_deref().unwrap_or_default())
-}
-
-fn is_up(node: &Node) -> bool {
-    condition(node, "Ready").is_some() && !Fence::of(&node.metadata.annotations).is_some_and(|fence| fence.stopped)
+/// The cluster fences such a pod on a silent node when its volume is marked.
+fn has_fast_failover(pod: &Pod) -> bool {
+    pod.status
+        .iter()
+        .flat_map(|status| status.conditions.iter().flatten())
+        .any(|it| it.type_ == CONDITION && it.status == "True")
 }
 
 pub async fn command(client: &Client, options: &Options) -> Result<()> {
     let key = options.claim.key();
-    let volume = state(&Bound::read(client, &key).await?.volume);
+    let volume = state_of(&Bound::read(client, &key).await?.volume);
     let no_standby = || {
         Error::new(format!("{key} has no standby"))
             .hint(format!("a claim of the class sized gets one by {REQUEST}=true"))
@@ -63,19 +58,20 @@ pub async fn command(client: &Client, options: &Options) -> Result<()> {
     for name in volume.members() {
         members.push(read_volume(client, name).await?);
     }
-    let group = Vec::from_iter(members.iter().map(state));
-    let is_primary_up = check_nodes(client, &key, &volume, &group).await?;
+    let group = Vec::from_iter(members.iter().map(state_of));
+    let primary = check_nodes(client, &key, &volume, &group).await?;
+    let is_primary_up = primary == Health::Healthy;
     let claims = Vec::from_iter(members.iter().filter_map(bound_claim));
     let old_pods = async || {
         let mut pods = unfinished_pods(client, &key.namespace).await?;
         pods.retain(|pod| pod.spec.as_ref().is_some_and(|spec| spec.node_name.as_ref() == Some(from)));
         pods.retain(|pod| claims_of(pod).iter().any(|claim| claims.contains(claim)));
-        Result::Ok(Vec::from_iter(
-            pods.into_iter().map(|pod| (pod.metadata.name.unwrap_or_default(), pod.metadata.uid)),
-        ))
+        Result::Ok(pods)
     };
     let may_delete = is_primary_up || options.machine_is_off;
-    if let Some((name, _)) = old_pods().await?.first().filter(|_| !may_delete) {
+    let will_end = |pod: &Pod| may_delete || (primary == Health::Silent && has_fast_failover(pod));
+    if let Some(pod) = old_pods().await?.iter().find(|pod| !will_end(pod)) {
+        let name = pod.metadata.name.as_deref().unwrap_or_default();
         return Err(Error::new(format!("nothing was changed, because pod {name} may still run on {from}"))
             .hint("switch that machine off, and add --machine-is-off"));
     }
@@ -86,7 +82,8 @@ pub async fn command(client: &Client, options: &Options) -> Result<()> {
     }
     let generation = mark(client, &group).await?;
     // A node that is up stops its pods itself. The mark keeps their successors from it.
-    for (name, uid) in old_pods().await?.into_iter().filter(|_| may_delete) {
+    for pod in old_pods().await?.into_iter().filter(|_| may_delete) {
+        let (name, uid) = (pod.metadata.name.unwrap_or_default(), pod.metadata.uid);
         let how =
             DeleteOptions { grace_period_seconds: (!is_primary_up).then_some(0), uid, ..DeleteOptions::default() };
         match client.namespaced::<Pod>(&key.namespace).delete(&name, &how).await {
@@ -105,39 +102,35 @@ pub async fn command(client: &Client, options: &Options) -> Result<()> {
     Ok(())
 }
 
-/// Fails if the primary is healthy, or the standby is not. Returns true if the primary's agent runs all the same.
-async fn check_nodes(client: &Client, key: &ObjectKey, volume: &Volume, group: &[Volume]) -> Result<bool> {
+/// Fails if the controller would give the failover up. Returns how the primary's node is.
+async fn check_nodes(client: &Client, key: &ObjectKey, volume: &Volume, group: &[Volume]) -> Result<Health> {
     let (from, to) = (&volume.node, volume.standby().unwrap_or_default());
-    let primary = find_node(client, from).await?.filter(is_up);
-    let lost = primary.as_ref().and_then(|node| condition(node, VOLUMES_LOST)).unwrap_or_default();
-    let is_outdated = group.iter().all(|member| member.freshness() == Freshness::Ahead);
-    if primary.is_some() && !is_outdated && !group.iter().any(|member| lost.contains(&member.name)) {
-        return Err(Error::new(format!("nothing was changed, because {from} is healthy and a failover loses data"))
-            .hint(format!(
-                "a lost node is NotReady within a minute. To lose nothing: keelson volume move {key} --to {to}"
-            )));
+    let (primary, standby) =
+        (health(find_node(client, from).await?.as_ref()), health(find_node(client, to).await?.as_ref()));
+    let unchanged = |why: String| Error::new(format!("nothing was changed, because {why}"));
+    match (Situation { group: group.to_vec(), primary, standby, ..Situation::default() }).check(None) {
+        Ok(()) => Ok(primary),
+        Err(Obstacle::PrimaryHealthy) => Err(unchanged(format!("{from} is healthy and a failover loses data")).hint(
+            format!("a lost node is NotReady within a minute. To lose nothing: keelson volume move {key} --to {to}"),
+        )),
+        Err(Obstacle::NoCopy) => {
+            Err(unchanged(format!("{to} has no whole copy")).hint(format!("bring {from} back, or restore a backup")))
+        }
+        Err(other) => Err(unchanged(other.to_string())),
     }
-    if find_node(client, to).await?.filter(is_up).is_none() {
-        return Err(Error::new(format!("nothing was changed, because the standby {to} is down")));
-    }
-    if group.iter().any(|member| member.freshness() == Freshness::Missing) {
-        return Err(Error::new(format!("nothing was changed, because {to} has no whole copy"))
-            .hint(format!("bring {from} back, or restore a backup")));
-    }
-    Ok(primary.is_some())
 }
 
 /// Begins a failover unless one is under way, and returns its generation.
 async fn mark(client: &Client, group: &[Volume]) -> Result<u64> {
     let object = read_volume(client, &group[0].name).await?;
-    let leader = state(&object);
+    let leader = state_of(&object);
     if leader.settled_generation() != group[0].settled_generation() || leader.pair != group[0].pair {
         return Err(Error::new("the volume has changed meanwhile").hint("check `keelson volumes`, and try again"));
     }
     if let Some(under_way) = leader.failover {
         return Ok(under_way.generation);
     }
-    let failover = controller::mark(group, None, Timestamp::now().as_microsecond().unsigned_abs());
+    let failover = failover::mark(group, None, Timestamp::now().as_microsecond().unsigned_abs());
     in_time("mark the volume", TIMEOUT, annotate(client, &object, json!({FAILOVER: failover}))).await?;
     Ok(failover.generation)
 }
@@ -146,7 +139,7 @@ async fn follow(client: &Client, leader: &str, generation: u64) -> Result<()> {
     let deadline = Instant::now() + 2 * TIMEOUT;
     while Instant::now() < deadline {
         tokio::time::sleep(POLL).await;
-        let leader = state(&read_volume(client, leader).await?);
+        let leader = state_of(&read_volume(client, leader).await?);
         if leader.generation() >= generation {
             return Ok(());
         }

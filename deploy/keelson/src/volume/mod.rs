@@ -1,6 +1,6 @@
 //! `keelson volume`. Each command checks what it can, writes a request, and follows it. The cluster does the work.
 
-mod claims;
+pub mod claims;
 mod convert;
 mod failover;
 mod move_claim;

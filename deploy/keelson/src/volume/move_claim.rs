@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use clap::Args;
 use k8s_openapi::api::core::v1::PersistentVolume;
 use keelson_cli::{Error, Result, say};
-use keelson_client::local_volumes::node_of;
+use keelson_client::local_volumes::{node_of, state_of};
 use keelson_client::{Client, Patch};
-use keelson_objects::storage::moves::{ANY_NODE, REQUEST, State};
+use keelson_volume::moves::{ANY_NODE, REQUEST};
 use serde_json::json;
 
 use super::claims::{Bound, ClaimName, require_replaceable, unfinished_pods};
@@ -35,7 +35,7 @@ pub async fn command(client: &Client, options: &Options) -> Result<()> {
     let volume = Bound::read(client, &key).await?.volume;
     let node = node_of(&volume)
         .ok_or_else(|| Error::new(format!("{claim} is not a volume of the built-in provisioners, and cannot move")))?;
-    let state = State::of(&volume.metadata.annotations);
+    let state = state_of(&volume).moves;
     if options.cancel {
         return cancel(client, &group_of(client, &volume, namespace, true).await?).await;
     }
@@ -97,7 +97,7 @@ async fn group_of(
 
 /// Withdraws the requests of a whole group, because the scheduler passes one that is left on to the others.
 async fn cancel(client: &Client, group: &[PersistentVolume]) -> Result<()> {
-    if group.iter().all(|volume| State::of(&volume.metadata.annotations).request.is_none()) {
+    if group.iter().all(|volume| state_of(volume).moves.request.is_none()) {
         return Err(Error::new("the volume is not moving"));
     }
     let patch = Patch::Merge(json!({"metadata": {"annotations": {REQUEST: null}}}));

@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
 use keelson_cli::{Error, Result, in_time, say};
-use keelson_client::local_volumes::{annotate, node_of};
+use keelson_client::local_volumes::{annotate, node_of, state_of};
 use keelson_client::storage::claim_of;
 use keelson_client::{Client, ListOptions};
 use keelson_objects::storage::directories::NODE;
-use keelson_objects::storage::moves::{FAILURE, Failure, REQUEST, State};
+use keelson_volume::moves::{FAILURE, Failure, REQUEST, State};
 use serde_json::json;
 
 use super::requests::{TIMEOUT, retried};
@@ -26,7 +26,7 @@ pub async fn arriving(client: &Client, node: &str) -> Result<Vec<String>> {
             .await?
             .items;
     volumes.retain(|volume| {
-        let state = State::of(&volume.metadata.annotations);
+        let state = state_of(volume).moves;
         state.left_for() == Some(node) || state.current.is_some_and(|current| current.to == node)
     });
     Ok(volumes
@@ -76,7 +76,7 @@ impl<'a> Moves<'a> {
         }
         let ask = async || {
             let present = self.client.all::<PersistentVolume>().get(&name).await?;
-            if node_of(&present) == Some(self.node) && State::of(&present.metadata.annotations).request.is_none() {
+            if node_of(&present) == Some(self.node) && state_of(&present).moves.request.is_none() {
                 annotate(self.client, &present, json!({REQUEST: target, FAILURE: null})).await?;
             }
             Ok::<_, keelson_client::Error>(())
@@ -101,9 +101,9 @@ impl<'a> Moves<'a> {
                 has_changed = true;
                 continue;
             };
-            let state = State::of(&volume.metadata.annotations);
+            let state = state_of(volume).moves;
             has_changed |= state != before;
-            if state.request.is_none() && state.current.is_none() && state.left_for().is_none() {
+            if state.phase().is_none() {
                 let cancelled = Failure { message: "the move was cancelled".to_owned(), at: 0, had_begun: true };
                 self.failed.push((title, state.failure.unwrap_or(cancelled)));
                 continue;
@@ -123,6 +123,11 @@ impl<'a> Moves<'a> {
     /// Returns true if one of these claims is not copied far enough for its pods to be stopped.
     pub fn is_copying(&self, claims: &[String]) -> bool {
         self.pending.values().any(|(claim, state)| claims.contains(claim) && !state.awaits_eviction())
+    }
+
+    /// Returns true if one of these claims is moving, and all that are wait only for the end of their pods.
+    pub fn await_pods(&self, claims: &[String]) -> bool {
+        self.pending.values().any(|(claim, _)| claims.contains(claim)) && !self.is_copying(claims)
     }
 
     /// Describes each move that is not finished.

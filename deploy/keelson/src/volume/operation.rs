@@ -1,11 +1,12 @@
-//! What a rollback and a conversion have in common: each is an [operation](sized::Operation), for which the claim's pods must end.
+//! What a rollback and a conversion have in common: each is an [operation](keelson_volume::image::Operation), for which the claim's pods must end.
 
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use keelson_cli::{Error, Result, in_time, say};
+use keelson_client::local_volumes::{annotation_patch, state_of};
 use keelson_client::{Client, ObjectKey, Patch};
-use keelson_objects::storage::backups::RESTORING;
-use keelson_objects::storage::moves;
-use keelson_objects::storage::sized::{self, Action, ROLL_BACK_TO};
+use keelson_objects::storage::sized::ROLL_BACK_TO;
+use keelson_volume::image::Action;
+use keelson_volume::{Activity, Phase, State};
 use serde_json::Value;
 
 use super::claims::{Bound, is_scheduled, require_replaceable, unfinished_pods};
@@ -14,31 +15,25 @@ use super::requests::{POLL, TIMEOUT};
 
 /// Returns what the volume's present operation does.
 pub fn under_way(bound: &Bound) -> Option<Action> {
-    sized::State::of(&bound.volume.metadata.annotations).operation.map(|operation| operation.action)
+    state_of(&bound.volume).image.operation.map(|operation| operation.action)
 }
 
-/// Fails if no operation can begin now or, without `force`, if a pod would not come back.
-pub async fn check(client: &Client, bound: &Bound, force: bool) -> Result<()> {
-    let (key, annotations) = (&bound.key, &bound.volume.metadata.annotations);
+/// Fails if the activity cannot begin now or, without `force`, if a pod would not come back.
+pub async fn check(client: &Client, bound: &Bound, activity: Activity, force: bool) -> Result<()> {
+    let key = &bound.key;
     if bound.claim.metadata.owner_references.iter().flatten().any(|owner| owner.kind == "Pod") {
         return Err(Error::new(format!("{key} is an ephemeral volume, and would end with its pod")));
     }
-    let moving = moves::State::of(annotations);
-    let activities = [
-        (moving.request.is_some() || moving.current.is_some() || moving.left_for().is_some(), "moving"),
-        (annotations.as_ref().is_some_and(|all| all.contains_key(RESTORING)), "being restored"),
-        (matches!(under_way(bound), Some(Action::Convert { .. })), "being converted"),
-        (under_way(bound).is_some() || bound.claim_annotation(ROLL_BACK_TO).is_some(), "being rolled back"),
-    ];
-    if let Some((_, activity)) = activities.iter().find(|(applies, _)| *applies) {
-        return Err(Error::new(format!("{key} is {activity}")).hint("wait until `keelson volumes` shows it as Bound"));
+    let requested = bound.claim_annotation(ROLL_BACK_TO).map(|_| State::Busy(Activity::RollBack, Phase::Requested));
+    if let Some(state) = state_of(&bound.volume).may_begin(activity).err().or(requested) {
+        return Err(Error::new(format!("{key} is {state}")).hint("wait until `keelson volumes` shows it as Bound"));
     }
     if force { Ok(()) } else { pods_using(client, key).await?.iter().try_for_each(require_replaceable) }
 }
 
 /// Sets annotations of the claim, unless it has changed since it was read. Null removes one.
 pub async fn annotate_claim(client: &Client, bound: &Bound, annotations: Value) -> Result<()> {
-    let patch = Patch::Merge(moves::patch(bound.claim.metadata.resource_version.as_deref(), annotations));
+    let patch = Patch::Merge(annotation_patch(bound.claim.metadata.resource_version.as_deref(), annotations));
     let claims = client.namespaced::<PersistentVolumeClaim>(&bound.key.namespace);
     in_time("annotate the claim", TIMEOUT, claims.patch(&bound.key.name, &patch)).await.map(drop)
 }
@@ -54,7 +49,7 @@ pub async fn follow(client: &Client, key: &ObjectKey, has_ended: impl Fn(&Bound)
             // The claim was read before the volume, and may have got its failure in between.
             return Bound::read(client, key).await;
         }
-        let state = sized::State::of(&bound.volume.metadata.annotations);
+        let state = state_of(&bound.volume).image;
         let pods = Vec::from_iter(pods_using(client, key).await?.into_iter().filter_map(|pod| pod.metadata.name));
         let progress = if state.operation.is_none() || state.outcome().is_some() {
             "waiting for the controller".to_owned()

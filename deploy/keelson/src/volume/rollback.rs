@@ -3,7 +3,9 @@
 use clap::Args;
 use keelson_cli::{Error, Result, say};
 use keelson_client::Client;
-use keelson_objects::storage::sized::{self, OPERATION_FAILURE, ROLL_BACK_TO};
+use keelson_client::local_volumes::state_of;
+use keelson_objects::storage::sized::{OPERATION_FAILURE, ROLL_BACK_TO};
+use keelson_volume::Activity;
 use serde_json::json;
 
 use super::claims::{Bound, ClaimName};
@@ -41,7 +43,7 @@ pub async fn command(client: &Client, options: &Options) -> Result<()> {
     if let Some(failure) = ended.claim_annotation(OPERATION_FAILURE) {
         return Err(Error::tried(format!("roll {key} back"), failure).hint("remove the cause and try again"));
     }
-    let [before, after] = [&bound, &ended].map(|it| sized::State::of(&it.volume.metadata.annotations).report.outcome);
+    let [before, after] = [&bound, &ended].map(|it| state_of(&it.volume).image.report.outcome);
     if before == after && !is_resumed {
         return Err(Error::new("the rollback was cancelled"));
     }
@@ -52,7 +54,7 @@ pub async fn command(client: &Client, options: &Options) -> Result<()> {
 async fn request(client: &Client, bound: &Bound, to: &str, options: &Options) -> Result<()> {
     let key = &bound.key;
     snapshot::require_sized(bound)?;
-    operation::check(client, bound, options.force).await?;
+    operation::check(client, bound, Activity::RollBack, options.force).await?;
     let status = snapshot::read(client, &key.namespace, to).await?.status;
     if status.ready_to_use != Some(true) {
         return Err(

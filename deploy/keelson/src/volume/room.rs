@@ -23,7 +23,7 @@ pub async fn require(client: &Client, node: &str, volume: &str, image: Shape, re
         Room::of(&found.metadata.annotations).ok_or_else(|| unfit("its agent is starting or of an earlier release"))
     };
     let room = retry(REPORT_TIMEOUT, POLL, read_room).await?;
-    let standbys = ListOptions::labels(format!("{}={node}", keelson_standby::NODE));
+    let standbys = ListOptions::labels(format!("{}={node}", keelson_volume::standby::NODE));
     let mut present = retried("list the volumes", async || client.all().list(&standbys).await).await?.items;
     present.extend(volumes_on(client, node).await?);
     check(room, &present, volume, image).map_err(|why| unfit(&why))

@@ -7,9 +7,9 @@ use keelson_cli::in_time;
 use keelson_client::ListOptions;
 use keelson_objects::storage::backups::{LAST_BACKUP, READ_BACK};
 use keelson_objects::storage::directories::NODE;
-use keelson_standby::Summary;
 use keelson_supervisor::api;
 use keelson_supervisor::cluster::Layout;
+use keelson_volume::Summary;
 use serde_json::json;
 
 use super::moves::bound_claim;
@@ -24,7 +24,12 @@ pub async fn notes(layout: &Layout, nodes: Option<&Vec<Node>>) -> Vec<String> {
     let find_node = |name: &str| nodes.iter().find(|it| it.metadata.name.as_deref() == Some(name)).map(|it| json!(it));
     let line = |volume: &PersistentVolume| {
         let summary = Summary::of(&json!(volume), find_node, jiff::Timestamp::now().as_second())?;
-        Some(format!("the claim {} has its standby on {summary}", bound_claim(volume)?))
+        let unprotected = summary
+            .unprotected
+            .as_ref()
+            .map(|why| format!(", and would not fail over by itself: {why}"))
+            .unwrap_or_default();
+        Some(format!("the claim {} has its standby on {summary}{unprotected}", bound_claim(volume)?))
     };
     listed.items.iter().filter_map(line).chain(read_back(&listed.items)).collect()
 }

@@ -6,15 +6,15 @@ use std::path::{Path, PathBuf};
 
 use k8s_openapi::api::core::v1::{PersistentVolume, Pod, Volume};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
-use keelson_client::local_volumes::node_of;
+use keelson_client::local_volumes::{node_of, state_of};
 use keelson_client::storage::claim_behind;
-use keelson_objects::storage::moves;
 use nodeagent_host::resources::quantity_value;
+use nodeagent_host::untrusted;
 use nodeagent_resources::csi::Wanted;
 use nodeagent_resources::environment::Budget;
 use nodeagent_resources::environment::fields::Surroundings;
 use nodeagent_resources::volumes::payload::{self, Origin};
-use nodeagent_resources::volumes::{claimed, directories, local_mounts, provision};
+use nodeagent_resources::volumes::{claimed, directories, exclusive, local_mounts, provision};
 use nodeagent_resources::{spec, volumes};
 use nodeagent_runtime::Emptied;
 
@@ -135,6 +135,9 @@ impl Job {
         })?;
         self.check_responds(volume, claimed::path_on_node(&persistent).or_else(|| self.external_path(volume))).await?;
         self.ensure_directory(volume, &persistent).await?;
+        if exclusive::applies_to(&persistent) {
+            self.acquire(persistent.metadata.name.clone().unwrap_or_default(), had_it).await?;
+        }
         let is_local = persistent.spec.as_ref().is_some_and(|spec| spec.local.is_some());
         let local_name = persistent.metadata.name.clone().filter(|_| is_local);
         let source = match Wanted::claimed(&self.pod, volume, self.references.claim(&name), &persistent) {
@@ -148,6 +151,12 @@ impl Job {
         Ok((source, local_name))
     }
 
+    async fn acquire(&self, volume: String, had_it: bool) -> Result<(), volumes::Error> {
+        let (directory, name) = (self.directory.clone(), volume.clone());
+        let acquired = untrusted::blocking(move || exclusive::acquire(&directory, &name, had_it)).await.flatten();
+        acquired.map_err(|error| volumes::Error::Refused { volume, reason: error.to_string() })
+    }
+
     /// Creates or verifies the directory of a PersistentVolume that was provisioned on this node. This also runs for a pod that
     /// already had the volume, because its disk may no longer be mounted.
     async fn ensure_directory(&self, volume: &Volume, persistent: &PersistentVolume) -> Result<(), volumes::Error> {
@@ -155,7 +164,7 @@ impl Job {
         let directories = self.context.directories();
         if !directories.was_provisioned_here(persistent) {
             // Whatever this node has at that path is not the valid copy.
-            let has_moved = moves::State::of(&persistent.metadata.annotations).arrival.is_some();
+            let has_moved = state_of(persistent).moves.arrival.is_some();
             let Some(node) = node_of(persistent).filter(|_| has_moved) else { return Ok(()) };
             let reason = format!("the volume has moved to {node}: create the pod again, without a nodeName");
             return Err(volumes::Error::Refused { volume: volume.name.clone(), reason });
@@ -185,7 +194,8 @@ impl Job {
     /// process left.
     pub(super) async fn release_volumes(&self, _: &Emptied) -> Result<(), Failure> {
         let directory = self.directory.clone();
-        let unbind = move || volumes::sub_paths::release(&directory).and_then(|()| local_mounts::release(&directory));
+        let steps = [volumes::sub_paths::release, local_mounts::release, exclusive::release];
+        let unbind = move || steps.iter().try_for_each(|release| release(&directory));
         let unbound = self.warn_if_slow("FailedUnMount", super::blocking(unbind)).await?;
         unbound.map_err(|error| Failure::new(format!("cannot unmount a subPath or a local volume: {error}")))?;
         let released = self.context.csi.release(spec::uid(&self.pod)).await;

@@ -7,18 +7,18 @@
 use std::path::{Path, PathBuf};
 
 use k8s_openapi::api::core::v1::PersistentVolume;
-use keelson_client::local_volumes::{image_mode, shape};
+use keelson_client::local_volumes::{image_mode, shape, state_of};
 use keelson_files::{Durable, Volatile};
 use keelson_objects::storage::directories::{FINALIZER, NODE, PROVISIONER};
-use keelson_objects::storage::moves::State;
 use keelson_objects::storage::{PROVISIONED_BY, VOLUME_PROTECTION, sized};
+use keelson_volume::mount_options;
 use nodeagent_host::untrusted::if_found;
 use nodeagent_volumes::moves::{Departure, Transit};
 use nodeagent_volumes::record;
 use nodeagent_volumes::sized::{Images, Pool, Slot};
 use nodeagent_volumes::standby::Copies;
 
-use super::{CLAIMS, Failure, standbys};
+use super::{CLAIMS, Failure};
 
 /// The mode of a new volume's directory. A pod may write to it as any user.
 const MODE: u32 = 0o777;
@@ -76,17 +76,20 @@ impl Directories {
         Ok(parent.as_deref().map(Transit::new))
     }
 
-    /// Returns false if the volume has left this node, or is failing over.
-    pub(crate) fn may_mount(&self, volume: &PersistentVolume) -> bool {
-        keelson_standby::primary::may_mount(&standbys::state(volume), &self.node)
-    }
-
     /// Mounts the volume if it is an image, and returns whether its data is at its path.
     #[doc(hidden)]
     pub fn provide(&self, volume: &PersistentVolume) -> std::io::Result<bool> {
         let (images, [name, _]) = (self.images(), identity(volume));
         match image_mode(volume).filter(|_| self.keeps(volume)) {
-            Some(mode) => images.finish_conversion(name).and_then(|()| images.attach(name, mode)),
+            Some(mode) => {
+                images.finish_conversion(name)?;
+                let options = volume.spec.as_ref().and_then(|spec| spec.mount_options.as_deref()).unwrap_or_default();
+                let (is_attached, (flags, _)) = (images.attach(name, mode)?, mount_options::parse(options, Some(mode)));
+                if is_attached && flags != 0 {
+                    images.set_mount_flags(name, flags)?;
+                }
+                Ok(is_attached)
+            }
             None => volume
                 .spec
                 .as_ref()
@@ -127,13 +130,13 @@ impl Directories {
     #[doc(hidden)]
     pub fn settle_move(&self, volume: &PersistentVolume) -> std::io::Result<Option<Departure>> {
         let Some(transit) = self.transit(volume)? else { return Ok(None) };
-        let ([name, uid], generation) = (identity(volume), State::of(&volume.metadata.annotations).generation());
+        let ([name, uid], generation) = (identity(volume), state_of(volume).generation());
         if generation > 0 && self.keeps(volume) {
             transit.activate(name, generation)?;
             if let Some(mut shape) = shape(volume) {
-                let grown = sized::State::of(&volume.metadata.annotations).report.grown;
+                let grown = state_of(volume).image.report.grown;
                 shape.capacity = shape.capacity.max(grown.unwrap_or(0));
-                Copies(&self.images()).activate(&standbys::state(volume), &self.node, shape.image_bytes())?;
+                Copies(&self.images()).activate(&state_of(volume), &self.node, shape.image_bytes())?;
             }
         }
         transit.departure(name, uid, generation)

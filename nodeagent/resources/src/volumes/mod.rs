@@ -10,6 +10,8 @@ pub mod certificates;
 pub mod claimed;
 pub mod directories;
 mod empty_dir;
+#[doc(hidden)]
+pub mod exclusive;
 mod host_path;
 #[doc(hidden)]
 pub mod local_mounts;

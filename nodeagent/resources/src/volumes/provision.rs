@@ -10,12 +10,12 @@ use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::PersistentVolume;
-use keelson_client::local_volumes::shape;
+use keelson_client::local_volumes::{shape, state_of};
 use keelson_client::{Client, Patch};
 use keelson_objects::storage::backups::RESTORING;
 use keelson_objects::storage::damage::DATA_IS_GONE;
 use keelson_objects::storage::directories::CREATE;
-use keelson_objects::storage::sized;
+use keelson_volume::{Activity, Phase, State, primary};
 use nodeagent_host::machine::thresholds::Amount;
 use nodeagent_host::untrusted::{FILE_SYSTEM_TIMEOUT, blocking_within};
 use nodeagent_volumes::sized::{Images, Pool, Reserve};
@@ -29,6 +29,8 @@ use super::standbys::Standbys;
 /// How long ago an earlier release's provisioner may have created a volume that counts as new.
 const MAX_NEW_VOLUME_AGE: SignedDuration = SignedDuration::from_mins(10);
 const LIST_TIMEOUT: Duration = Duration::from_secs(10);
+/// The disk shows the commit of a move before the API does.
+const MOVING: State = State::Busy(Activity::Move, Phase::Commit);
 
 /// The reason why the directory of a provisioned volume is not available.
 #[derive(Debug, thiserror::Error)]
@@ -40,10 +42,8 @@ pub enum Error {
     Lost { name: String, path: String },
     #[error("the volume is being restored from {0}; if `keelson restore` no longer runs, type it again")]
     Restoring(String),
-    #[error("the volume is moving to another node")]
-    Moving,
-    #[error("the volume is being {0}")]
-    Busy(&'static str),
+    #[error("the volume is {0}")]
+    Busy(State),
     #[error("{0}")]
     Failed(String),
 }
@@ -101,11 +101,9 @@ impl Provision {
         let name = volume.metadata.name.clone().unwrap_or_default();
         let path = volume.spec.as_ref().and_then(|spec| spec.local.as_ref()).map(|local| local.path.clone());
         let path = path.unwrap_or_default();
-        if sized::State::of(&volume.metadata.annotations).operation.is_some() {
-            return Err(Error::Busy("rolled back or converted"));
-        }
+        primary::may_mount(&state_of(volume)).map_err(Error::Busy)?;
         if self.is_fenced(&name) {
-            return Err(Error::Moving);
+            return Err(Error::Busy(MOVING));
         }
         let (own, found) = (directories.clone(), volume.clone());
         // A move can be committed between any two of these calls.
@@ -113,9 +111,9 @@ impl Provision {
             move || own.settle_move(&found).and_then(|_| Ok((own.provide(&found)?, own.settle_move(&found)?)));
         let inspected = blocking_within(&path, FILE_SYSTEM_TIMEOUT, inspect).await.flatten();
         let (exists, departure) = inspected.map_err(|error| Error::Failed(format!("cannot read {path}: {error}")))?;
-        if departure.is_some() || !directories.may_mount(volume) {
+        if departure.is_some() {
             self.departed.notify_one();
-            return Err(Error::Moving);
+            return Err(Error::Busy(MOVING));
         }
         if !exists {
             if !directories.keeps(volume) || !self.may_create(volume).await? {
@@ -137,12 +135,12 @@ impl Provision {
     }
 
     async fn create(&self, directories: Directories, volume: PersistentVolume, path: &str) -> Result<(), Error> {
-        if volume.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(sized::SOURCE)) {
-            return Err(Error::Busy("copied from its source"));
+        if state_of(&volume).image.source.is_some() {
+            return Err(Error::Busy(State::Busy(Activity::Populate, Phase::Prepare)));
         }
         let images = self.images(&directories);
         let create = move || match shape(&volume).zip(volume.metadata.name.as_deref()) {
-            Some((shape, name)) => images.create(name, shape).and_then(|()| images.attach(name, shape.mode)).map(drop),
+            Some((shape, name)) => images.create(name, shape).and_then(|()| directories.provide(&volume)).map(drop),
             None => directories.ensure(&volume).map_err(std::io::Error::other),
         };
         blocking_within(path, FILE_SYSTEM_TIMEOUT, create)

@@ -5,11 +5,11 @@ use std::collections::HashMap;
 use k8s_openapi::api::core::v1::PersistentVolume;
 use keelson_client::Client;
 use keelson_client::informer::Informer;
-use keelson_client::local_volumes::{node_of, shape};
-use keelson_objects::storage::moves::Stage;
-use keelson_objects::storage::sized::{Shape, State};
-use keelson_standby::Volume;
-use keelson_standby::replica::Proof;
+use keelson_client::local_volumes::{shape, state_of};
+use keelson_objects::storage::sized::Shape;
+use keelson_volume::Volume;
+use keelson_volume::moves::Stage;
+use keelson_volume::replica::Proof;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
@@ -33,20 +33,15 @@ pub struct Incoming {
     pub proof: Option<Proof>,
 }
 
-pub fn state(volume: &PersistentVolume) -> Volume {
-    let metadata = &volume.metadata;
-    Volume::new(metadata.name.as_deref(), metadata.uid.as_deref(), node_of(volume), &metadata.annotations)
-}
-
 /// Returns the members of the volume's pair that are in the cache.
 pub fn group_of(volumes: &Informer<PersistentVolume>, name: &str) -> Vec<Volume> {
-    let find = |name: &str| volumes.get("", name).map(|volume| state(&volume));
+    let find = |name: &str| volumes.get("", name).map(|volume| state_of(&volume));
     find(name).unwrap_or_default().members().iter().filter_map(|name| find(name)).collect()
 }
 
 /// Returns the shape that the volume's image has after a pending growth.
 pub fn largest_shape(volume: &PersistentVolume) -> Option<Shape> {
-    let (shape, State { grow_to, .. }) = (shape(volume)?, State::of(&volume.metadata.annotations));
+    let (shape, grow_to) = (shape(volume)?, state_of(volume).image.grow_to);
     Some(Shape { capacity: shape.capacity.max(grow_to.unwrap_or(0)), ..shape })
 }
 

@@ -13,7 +13,7 @@ use keelson_objects::storage::sized::{Mode, Shape};
 
 use crate::record;
 use crate::repository::{Snapshot, plain_name};
-use crate::sized::{Images, Slot};
+use crate::sized::{Images, Slot, with_slack};
 use crate::untrusted::{if_found, remove_tree};
 use room::Room;
 use writer::Writer;
@@ -82,8 +82,7 @@ impl Restore<'_> {
             restored.set_aside = self.displace()?;
             images.publish(&draft, &slot, Mode::Block)?;
         } else {
-            // The files of a volume that was full need a little more when they are written in another order.
-            images.build(&slot, shape.capacity + shape.capacity / 64, |root| {
+            images.build(&slot, with_slack(shape).capacity, |root| {
                 restored.damage = Writer::resume(&snapshot, "", root, None, skips_damage)?.write_all()?;
                 restored.set_aside = self.displace()?;
                 Ok(())

@@ -63,6 +63,11 @@ impl Attachment {
         make_node(&self.path, LoopDevice::attach(image, false)?.number()?)
     }
 
+    pub fn set_flags(&self, flags: u32) -> io::Result<()> {
+        let flags = MsFlags::MS_REMOUNT | MsFlags::MS_BIND | MsFlags::from_bits_retain(flags.into());
+        Ok(mount(None::<&str>, self.mount_point(), None::<&str>, flags, None::<&str>)?)
+    }
+
     /// Lets pods use all of the image, which has this length now.
     pub fn resize(&self, length: u64) -> io::Result<()> {
         if self.path.is_dir() {

@@ -24,6 +24,13 @@ const CONVERTED: &str = ".converted";
 const TRASH: &str = "trash";
 /// The attribute of an image that has the ID of its last rollback.
 const ROLLBACK: &str = "user.keelson.rollback";
+/// The attribute of a volume's image that has the generation at which it ceased to be a standby's copy.
+pub const GENERATION: &str = "user.keelson.generation";
+
+/// Returns the shape of a restored image. The files of a volume that was full need a little more when they are written in another order.
+pub fn with_slack(shape: Shape) -> Shape {
+    Shape { capacity: shape.capacity + shape.capacity / 64, ..shape }
+}
 
 /// Names the directory of an image.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -178,6 +185,7 @@ impl Images {
         }
         copy.set_len(present.metadata()?.len())?;
         copy.set_xattr(ROLLBACK, id.as_bytes())?;
+        present.get_xattr(GENERATION)?.map_or(Ok(()), |generation| copy.set_xattr(GENERATION, &generation))?;
         Durable.remove(&temporary)?;
         pool::link(&copy, &temporary)?;
         self.attachment(name).detach(Some(&present))?;
@@ -197,6 +205,11 @@ impl Images {
             let _ = attachment.resize(length);
         }
         Ok(true)
+    }
+
+    /// Gives the mount of an attached volume these flags of mount(2). Containers inherit them when they start.
+    pub fn set_mount_flags(&self, name: &str, flags: u32) -> io::Result<()> {
+        self.attachment(name).set_flags(flags)
     }
 
     /// Writes all that the kernel has cached of a volume into its image.

@@ -15,6 +15,7 @@ pub mod snapshots;
 pub(crate) mod tests;
 mod xfs;
 
+pub(crate) use images::{GENERATION, with_slack};
 pub use images::{Images, Slot};
 pub use pool::{Pool, Reserve, Usage};
 pub use xfs::find_mkfs;

@@ -13,6 +13,7 @@ use bytesize::ByteSize;
 use keelson_files::Durable;
 use keelson_objects::storage::sized::{DIRECTORY, Mode};
 use nix::fcntl::{AT_FDCWD, AtFlags};
+use nix::unistd::AccessFlags;
 use serde::{Deserialize, Serialize};
 
 use super::balloon::{self, Balloon};
@@ -156,7 +157,20 @@ impl Pool {
         Ok(Some(root))
     }
 
-    /// The same, but creates the pool if there is none.
+    /// Returns true if the file system of the disk has shut down or turned read-only, as it does after errors. It writes nothing.
+    pub fn has_failed(&self) -> bool {
+        let probes = [
+            nix::unistd::access(&self.path(""), AccessFlags::W_OK).map_err(io::Error::from),
+            self.path("").metadata().map(drop),
+            open(&self.path(FILE)).map(drop),
+        ];
+        probes
+            .into_iter()
+            .filter_map(Result::err)
+            .any(|error| matches!(error.raw_os_error(), Some(libc::EIO | libc::EROFS)))
+    }
+
+    /// The same as [`Pool::root`], but creates the pool if there is none.
     pub fn create(&self) -> io::Result<PathBuf> {
         loop {
             if let Some(root) = self.root()? {

@@ -6,21 +6,16 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 
 use keelson_files::Durable;
-use keelson_standby::replica::{self, Holding, Record};
-use keelson_standby::{Failover, Verdict, Volume};
+use keelson_volume::Volume;
+use keelson_volume::replica::{self, Holding, Record};
+use keelson_volume::standby::{Failover, Verdict};
 use xattr::FileExt as _;
 
 use super::journal::{self, read_record, write_record};
+use super::versions::generation_of;
 use crate::sized::pool::{self, STANDBYS};
-use crate::sized::{Images, Slot};
+use crate::sized::{GENERATION, Images, Slot};
 use crate::untrusted::if_found;
-
-/// The attribute of a volume's image that has the generation at which it ceased to be a standby's copy.
-const GENERATION: &str = "user.keelson.generation";
-
-pub(super) fn generation_of(image: &File) -> io::Result<u64> {
-    Ok(image.get_xattr(GENERATION)?.and_then(|text| serde_json::from_slice(&text).ok()).unwrap_or(0))
-}
 
 /// A copy's directory, which no other thread or process changes, and which has no journal at first.
 pub(super) struct Locked {
@@ -50,7 +45,7 @@ impl Copies<'_> {
         journal::recover(&directory).map(|()| Locked { directory, _lock: lock })
     }
 
-    fn whole(self, name: &str) -> io::Result<Option<(File, Record)>> {
+    pub(super) fn whole(self, name: &str) -> io::Result<Option<(File, Record)>> {
         let Some((image, _)) = self.0.find(&Slot::Standby(name.to_owned()))? else { return Ok(None) };
         Ok(read_record(&image)?.map(|record| (image, record)))
     }

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use keelson_copier::frame;
 use keelson_files::{Durable, Volatile};
-use keelson_standby::replica::Record;
+use keelson_volume::replica::Record;
 use xattr::FileExt as _;
 
 use super::protocol::{FRAME_BYTES, Piece};

@@ -1,4 +1,4 @@
-//! The disk's side of [standby copies](keelson_standby), and the two copiers of a session.
+//! The disk's side of [standby copies](keelson_volume::standby), and the two copiers of a session.
 //!
 //! The sender keeps a [mirror](crate::sized::mirror) of each image, and so knows which blocks have changed. That knowledge ends with
 //! its process, so a session begins by comparing checksums. The receiver changes a whole copy only through a journal. A reflink for
@@ -12,6 +12,7 @@ mod retire;
 mod sender;
 #[cfg(test)]
 mod tests;
+mod versions;
 
 use std::io;
 use std::os::unix::net::UnixStream;
@@ -22,6 +23,7 @@ use crate::sized::Images;
 pub use copies::Copies;
 pub use protocol::{Command, Notice, Role};
 pub use retire::{hand_over, set_aside};
+pub use versions::pin_version;
 
 /// The first argument of an agent's binary that is to be one end of a session.
 pub const ARGUMENT: &str = "update-standby";

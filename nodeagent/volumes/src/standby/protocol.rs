@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
 
 use keelson_objects::storage::sized::Shape;
-use keelson_standby::replica::Grant;
+use keelson_volume::replica::{Grant, Version};
 use serde::{Deserialize, Serialize};
 
 use crate::kernel::drop_cache;
@@ -31,6 +31,8 @@ pub enum Role {
 /// Each further frame from a sender's agent asks for an update.
 #[derive(Serialize, Deserialize)]
 pub struct Command {
+    /// The least generation of the members.
+    pub generation: u64,
     /// It is the last update of the move with this generation. No pod may have a member.
     pub handover: Option<u64>,
 }
@@ -55,6 +57,8 @@ pub struct Image {
     pub length: u64,
     /// The generation with which the primary has got it.
     pub generation: u64,
+    /// A primary of an earlier release has none.
+    pub version: Option<Version>,
 }
 
 /// What the sender sends. Members are named by their index. All but `Data` get a [reply](crate::moves::protocol::Reply).
@@ -75,6 +79,8 @@ pub enum Message {
     /// Announces the bytes of each member's pieces, including their [`FRAME_BYTES`].
     Update {
         bytes: Vec<u64>,
+        #[serde(default)]
+        versions: Vec<Version>,
         handover: Option<u64>,
     },
     /// The payload has the bytes.

@@ -10,14 +10,14 @@ use jiff::Timestamp;
 use keelson_copier::frame;
 use keelson_files::{Durable, Volatile};
 use keelson_objects::storage::sized::Shape;
-use keelson_standby::replica::{self, Grant, Proof};
+use keelson_volume::replica::{self, Grant, Proof, Record, Rejection, Version};
 
 use super::copies::{Copies, Locked};
 use super::journal::{self, Journal};
 use super::protocol::{COMPARED_BYTES, Image, Message, checksums};
 use crate::kernel::boot_time;
 use crate::moves::protocol::{Checksummer, Reply};
-use crate::sized::{Images, extents, pool};
+use crate::sized::{Images, extents, pool, with_slack};
 
 fn out_of_order() -> io::Error {
     io::Error::other("the primary does not keep to the protocol")
@@ -49,8 +49,14 @@ impl Member {
         let (locked, holding) = (copies.lock(&grant.name)?, copies.holding(&grant.name)?);
         // Restored objects can name the right primary with too low a generation.
         grant.generation = generation.max(sent.generation);
-        replica::accepts(&grant, &holding).map_err(io::Error::other)?;
-        if length > shape.image_bytes() {
+        let accepted = replica::accepts(&grant, sent.version, &holding);
+        if accepted == Err(Rejection::Ahead)
+            && let Some((image, record)) = copies.whole(&grant.name)?.filter(|(_, record)| !record.is_ahead)
+        {
+            journal::write_record(&image, Some(&Record { is_ahead: true, ..record }))?;
+        }
+        accepted.map_err(io::Error::other)?;
+        if length > with_slack(shape).image_bytes() {
             return Err(io::Error::other("the image is larger than its volume"));
         }
         let (path, mut is_whole) = (locked.directory.join(pool::file_name(shape.mode)), holding.record.is_some());
@@ -89,7 +95,9 @@ impl<'a> Receiver<'a> {
             return Err(out_of_order());
         }
         let open = |((grant, shape), sent)| Member::open(images, grant, shape, sent);
-        let members = granted.into_iter().zip(sent).map(open).collect::<io::Result<_>>()?;
+        // All are opened before the first error counts, so that each copy notes whether it is ahead.
+        let opened = Vec::from_iter(granted.into_iter().zip(sent).map(open));
+        let members = opened.into_iter().collect::<io::Result<_>>()?;
         journal::sweep(&images.pool.create()?.join(pool::STANDBYS))?;
         Ok(Receiver { images, peer, key, checksummer: Checksummer::new(&key), members })
     }
@@ -113,8 +121,10 @@ impl<'a> Receiver<'a> {
                 }
                 (Message::Open, _) => opened = Some((boot_time(), Timestamp::now().as_second())),
                 (Message::Unchanged, Some((at, time))) if is_updated => self.prove(agent, at, time)?,
-                (Message::Update { bytes, handover }, Some((at, time))) if bytes.len() == self.members.len() => {
-                    self.update(&mut input, &bytes, time, handover)?;
+                (Message::Update { bytes, versions, handover }, Some((at, time)))
+                    if bytes.len() == self.members.len() =>
+                {
+                    self.update(&mut input, &bytes, &versions, time, handover)?;
                     is_updated = true;
                     self.prove(agent, at, time)?;
                 }
@@ -128,11 +138,18 @@ impl<'a> Receiver<'a> {
         frame::write(agent, &Vec::from_iter(proofs), &[])
     }
 
-    fn update(&mut self, input: impl Read, bytes: &[u64], time: i64, handover: Option<u64>) -> io::Result<()> {
+    fn update(
+        &mut self,
+        input: impl Read,
+        bytes: &[u64],
+        versions: &[Version],
+        time: i64,
+        handover: Option<u64>,
+    ) -> io::Result<()> {
         let (instant, mut journals) = (rand::random(), Vec::new());
-        for (member, &bytes) in self.members.iter().zip(bytes) {
+        for (index, (member, &bytes)) in self.members.iter().zip(bytes).enumerate() {
             let room = if member.is_whole { bytes.min(member.length + member.length / 16) } else { 0 };
-            let header = (member.grant.record(instant, time, handover), self.key);
+            let header = (member.grant.record(versions.get(index).copied(), instant, time, handover), self.key);
             journals.push(Journal::new(&self.images.pool, &header, room)?);
         }
         self.reply(&[])?;

@@ -6,11 +6,13 @@ use std::io;
 use jiff::Timestamp;
 use keelson_files::Durable;
 use keelson_objects::storage::sized::Mode;
-use keelson_standby::replica::Record;
-use keelson_standby::{SetAside, Volume, primary};
+use keelson_volume::replica::Record;
+use keelson_volume::standby::SetAside;
+use keelson_volume::{Volume, primary};
 
-use super::copies::{Copies, Locked, generation_of};
+use super::copies::{Copies, Locked};
 use super::journal::write_record;
+use super::versions::generation_of;
 use crate::moves::{Departure, Transit};
 use crate::sized::snapshots::Facts;
 use crate::sized::{Images, Slot, extents, pool};
@@ -18,13 +20,12 @@ use crate::sized::{Images, Slot, extents, pool};
 /// Gives up the images of a group whose standby has had the last update, calls `on_commit`, and keeps them as whole copies.
 pub fn hand_over(images: &Images, group: &[Volume], generation: u64, on_commit: impl FnOnce()) -> io::Result<()> {
     let (transit, time, mut left) = (Transit::new(&images.pool.create()?), Timestamp::now().as_second(), Vec::new());
-    for Volume { name, uid, pair, .. } in group {
+    for volume @ Volume { name, uid, pair, .. } in group {
         let found = pair.clone().zip(images.find(&Slot::Volume(name.clone()))?);
         let ((pair, image), locked) = (found.ok_or(io::ErrorKind::NotFound)?, Copies(images).lock(name)?);
         images.detach(name)?;
         transit.leave(name, uid, &Departure { generation, to: pair.node })?;
-        let (uid, pair, instant) = (uid.clone(), pair.id, generation);
-        left.push((locked, image, Record { uid, pair, generation, instant, time, handover: None, seal: None }));
+        left.push((locked, image, Record::after_handover(volume, generation, time)));
     }
     on_commit();
     left.iter().try_for_each(|(locked, (image, mode), record)| seed(locked, image, *mode, Some(record)))
@@ -35,7 +36,7 @@ pub fn set_aside(images: &Images, order: &SetAside, id: &str) -> io::Result<()> 
     let (name, root) = (&order.volume, images.pool.create()?);
     let target = images.directory(&Slot::Snapshot(id.to_owned()))?.ok_or(io::ErrorKind::InvalidInput)?;
     let Some((image, mode)) = images.find(&Slot::Volume(name.clone()))? else { return Ok(()) };
-    if !primary::must_set_aside(order, generation_of(&image)?, false) {
+    if pool::image_in(&target)?.is_some() || !primary::must_set_aside(order, generation_of(&image)?, false) {
         return Ok(());
     }
     let locked = Copies(images).lock(name)?;

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use keelson_copier::frame;
 
-use super::copies::generation_of;
 use super::protocol::{COMPARED_BYTES, Command, FRAME_BYTES, Image, Message, Notice, PIECE_BYTES, Piece, checksums};
+use super::versions::{Stamp, generation_of};
 use crate::agent::{Request, ask};
 use crate::kernel::{drop_cache, prefetch, yielding};
 use crate::moves::protocol::{Checksummer, Reply};
@@ -22,14 +22,18 @@ const PREFETCHED_PIECES: usize = 256;
 
 /// Opens a session, and sends an update for each command of the agent.
 pub fn serve(images: &Images, names: Vec<String>, peer: &UnixStream, agent: &UnixStream) -> io::Result<()> {
-    let (key, mut announced) = (rand::random(), Vec::new());
+    let (key, mut announced, mut stamps) = (rand::random(), Vec::new(), Vec::new());
     for name in &names {
         let found = images.find(&Slot::Volume(name.clone()))?;
         let (image, _) = found.ok_or_else(|| io::Error::other(format!("{name} has no image on its node")))?;
-        announced.push(Image { length: image.metadata()?.len(), generation: generation_of(&image)? });
+        let generation = generation_of(&image)?;
+        let stamp = Stamp::open(images, name, generation)?;
+        announced.push(Image { length: image.metadata()?.len(), generation, version: Some(stamp.version) });
+        stamps.push(stamp);
     }
     let lengths = announced.iter().map(|image| image.length).collect();
-    let mut sender = Sender { peer, agent, checksummer: Checksummer::new(&key), names, lengths, mirrors: Vec::new() };
+    let mut sender =
+        Sender { peer, agent, checksummer: Checksummer::new(&key), names, lengths, stamps, mirrors: Vec::new() };
     sender.ask(&Message::Begin { key, images: announced })?;
     for name in &sender.names {
         sender.mirrors.push(Mirror::new(images, name)?.tracking());
@@ -37,8 +41,8 @@ pub fn serve(images: &Images, names: Vec<String>, peer: &UnixStream, agent: &Uni
     yielding(|| (0..sender.names.len()).try_for_each(|member| sender.compare(member)))?;
     // The first update gives all copies the record of one instant, also if none of them differs.
     let mut is_first = true;
-    while let Ok((Command { handover }, _)) = frame::read(agent) {
-        let notice = sender.update(handover, is_first)?;
+    while let Ok((command, _)) = frame::read(agent) {
+        let notice = sender.update(command, is_first)?;
         is_first &= notice == Notice::Skipped;
         frame::write(agent, &notice, &[])?;
     }
@@ -51,6 +55,7 @@ struct Sender<'a> {
     checksummer: Checksummer,
     names: Vec<String>,
     lengths: Vec<u64>,
+    stamps: Vec<Stamp<'a>>,
     mirrors: Vec<Mirror>,
 }
 
@@ -78,7 +83,7 @@ impl Sender<'_> {
         Ok(())
     }
 
-    fn update(&self, handover: Option<u64>, is_first: bool) -> io::Result<Notice> {
+    fn update(&mut self, Command { generation, handover }: Command, is_first: bool) -> io::Result<Notice> {
         self.ask(&Message::Open)?;
         match self.take_snapshot() {
             Err(error) if error.kind() == io::ErrorKind::TimedOut => return Ok(Notice::Skipped),
@@ -96,8 +101,12 @@ impl Sender<'_> {
         }
         let bytes = Vec::from_iter(changes.iter().map(|ranges| pieces(ranges).map(|it| framed(&it)).sum::<u64>()));
         let total = bytes.iter().sum();
-        self.ask(&Message::Update { bytes, handover })?;
+        let now = jiff::Timestamp::now().as_microsecond().unsigned_abs();
+        self.stamps.iter_mut().for_each(|stamp| stamp.version = stamp.version.next(generation, now));
+        let versions = self.stamps.iter().map(|stamp| stamp.version).collect();
+        self.ask(&Message::Update { bytes, versions, handover })?;
         self.send_changes(&changes, total)?;
+        self.stamps.iter().try_for_each(Stamp::store)?;
         self.ask(&Message::Commit).map(|()| Notice::Updated(total))
     }
 

@@ -6,14 +6,16 @@ use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
 use keelson_copier::frame;
-use keelson_objects::storage::moves::Arrival;
-use keelson_standby::replica::{self, Grant};
-use keelson_standby::{Pair, SetAside, Volume, controller};
+use keelson_volume::moves::Arrival;
+use keelson_volume::replica::{self, Grant};
+use keelson_volume::standby::{Freshness, Pair, SetAside};
+use keelson_volume::{Volume, failover};
 
 use super::journal::{self, Journal};
 use super::protocol::{Image, Message, Piece};
-use super::{Command, Copies, Notice, Role, serve, set_aside};
+use super::{Command, Copies, Notice, Role, pin_version, serve, set_aside};
 use crate::moves::protocol::{Checksummer, Reply};
+use crate::moves::{Departure, Transit};
 use crate::sized::Slot;
 use crate::sized::tests::{BLOCK, Node};
 
@@ -60,7 +62,7 @@ fn with_receiver<T>(node: &Node, work: impl FnOnce(UnixStream) -> T) -> T {
 /// `work` gets a function that makes an update. A request for a pause fails the test.
 fn session<T>(from: &Node, to: &Node, work: impl FnOnce(&dyn Fn() -> Notice) -> T) -> T {
     let update = |agent: &UnixStream| {
-        let _ = frame::write(agent, &Command { handover: None }, &[]);
+        let _ = frame::write(agent, &Command { generation: 0, handover: None }, &[]);
         let mut notices = std::iter::repeat_with(|| frame::read(agent).unwrap().0);
         notices.find(|notice| !matches!(notice, Notice::Progress { .. })).unwrap()
     };
@@ -101,7 +103,7 @@ fn a_crash_at_any_step_of_an_update_leaves_one_instant() -> io::Result<()> {
         let (before, data) = (read(&b, Slot::Standby)[0][0], [10 + steps as u8]);
         let directories = NAMES.map(|name| Copies(&b.images).lock(name).unwrap().directory);
         for (directory, grant) in directories.iter().zip(grants()).take(steps) {
-            let mut journal = Journal::new(&b.images.pool, &(grant.record(steps as u64, 0, None), KEY), 999)?;
+            let mut journal = Journal::new(&b.images.pool, &(grant.record(None, steps as u64, 0, None), KEY), 999)?;
             journal.append(&Piece { offset: 0, checksum: Checksummer::new(&KEY).sum(&data) }, &data)?;
             journal.prepare(directory)?;
         }
@@ -111,7 +113,7 @@ fn a_crash_at_any_step_of_an_update_leaves_one_instant() -> io::Result<()> {
         }
         // The pool loses what is not synced, and is mounted again at its next use.
         b.shell("xfs_io -x -c shutdown disk/volumes/.sized/pool");
-        let failover = controller::mark(&group(), None, 1);
+        let failover = failover::mark(&group(), None, 1);
         assert!(Copies(&b.images).decide(&failover, &group(), &[None; 2], Duration::ZERO)?.outcome.is_ok());
         assert_eq!(read(&b, Slot::Standby).map(|content| content[0]), [if steps < 3 { before } else { data[0] }; 2]);
     }
@@ -123,11 +125,13 @@ fn an_update_that_leaves_its_copies_changes_nothing() {
     let (a, b) = synced_pair();
     for (member, offset) in [(2, 0), (0, BLOCK.capacity), (0, u64::MAX), (1, 0)] {
         with_receiver(&b, |peer| {
-            let images = NAMES.map(|_| Image { length: BLOCK.capacity, generation: 0 }).into();
+            let images = NAMES.map(|_| Image { length: BLOCK.capacity, generation: 0, version: None }).into();
             let checksum = Checksummer::new(&KEY).sum(b"x");
             let data = |member, offset| Message::Data { member, piece: Piece { offset, checksum } };
-            let (begin, update) =
-                (Message::Begin { key: KEY, images }, Message::Update { bytes: vec![999, 0], handover: None });
+            let (begin, update) = (
+                Message::Begin { key: KEY, images },
+                Message::Update { bytes: vec![999, 0], versions: Vec::new(), handover: None },
+            );
             for message in [begin, Message::Open, update, data(0, 0), data(member, offset), Message::Commit] {
                 frame::write(&peer, &message, &[b"x"]).unwrap();
             }
@@ -144,7 +148,7 @@ fn after_a_failover_the_old_primary_is_refused_and_its_data_is_set_aside() -> io
     let copied = read(&a, Slot::Volume);
     write(&a, "w", 0, b"newer");
     let newer = read(&a, Slot::Volume);
-    Copies(&b.images).decide(&controller::mark(&group(), None, 7), &group(), &[None; 2], Duration::ZERO)?;
+    Copies(&b.images).decide(&failover::mark(&group(), None, 7), &group(), &[None; 2], Duration::ZERO)?;
     assert!(is_refused(&a, &b, "sealed"));
     for volume in group() {
         Copies(&b.images).erase(&volume.name)?;
@@ -158,5 +162,54 @@ fn after_a_failover_the_old_primary_is_refused_and_its_data_is_set_aside() -> io
     }
     assert!(matches!(session(&b, &a, |update| update()), Notice::Updated(1..100_000)));
     assert!(read(&a, Slot::Standby) == copied && read(&a, Slot::Snapshot) == newer);
+    Ok(())
+}
+
+#[test]
+fn a_disk_that_has_gone_back_in_time_does_not_replace_the_copies() -> io::Result<()> {
+    let (a, b) = synced_pair();
+    let in_pool = |line: &str| a.shell(&format!("cd disk/volumes/.sized/images && {line}"));
+    let freshness =
+        || io::Result::Ok(replica::report(&group()[1], &Copies(&b.images).holding("w")?, Duration::ZERO).freshness);
+    in_pool("cp -a w .earlier");
+    write(&a, "w", 0, b"later");
+    assert!(matches!(session(&a, &b, |update| update()), Notice::Updated(_)));
+    let later = read(&a, Slot::Volume);
+
+    in_pool("mv w .later && mv .earlier w");
+    assert!(matches!(session(&a, &b, |update| update()), Notice::Failed(why) if why.contains("later writes")));
+    assert_eq!(freshness()?, Freshness::Ahead);
+    in_pool("rm -r w");
+    a.images.create("w", BLOCK)?;
+    assert!(matches!(session(&a, &b, |update| update()), Notice::Failed(why) if why.contains("later writes")));
+    assert!(read(&b, Slot::Standby) == later);
+
+    in_pool("rm -r w && mv .later w");
+    assert!(matches!(session(&a, &b, |update| update()), Notice::Updated(_)));
+    assert_ne!(freshness()?, Freshness::Ahead);
+    Ok(())
+}
+
+#[test]
+fn no_update_follows_the_version_that_a_move_takes_along() -> io::Result<()> {
+    let (a, b) = synced_pair();
+    session(&a, &b, |update| {
+        assert!(matches!(update(), Notice::Updated(_)));
+        let before = Copies(&b.images).holding("w")?;
+        write(&a, "w", 0, b"the last write of its pod");
+        let pin = pin_version(&a.images, "w")?;
+        Transit::new(&a.images.pool.create()?).leave("w", "", &Departure { generation: 1, to: "c".into() })?;
+        drop(pin);
+        assert!(matches!(update(), Notice::Failed(why) if why.contains("no image")));
+        assert_eq!(Copies(&b.images).holding("w")?, before);
+        Ok(())
+    })
+}
+
+#[test]
+fn an_image_with_the_slack_of_a_restore_is_accepted() -> io::Result<()> {
+    let (a, b) = (Node::new("xfs"), Node::new("xfs"));
+    NAMES.iter().try_for_each(|name| a.images.create(name, crate::sized::with_slack(BLOCK)))?;
+    assert!(matches!(session(&a, &b, |update| update()), Notice::Updated(_)));
     Ok(())
 }

@@ -185,6 +185,7 @@ fn take_over(world: &mut World, server: usize, survey: &Survey<'_>, node: usize,
         binding: pod.binding,
         is_listed: key(pod).is_some_and(|key| listed.contains(&key)),
         is_stranded: fence.is_some() || is_abandoned,
+        is_irreplaceable: false,
     });
     // These guards renew also without pods, so any silence counts.
     let subject = takeover::Node { name: NAMES[node], fence, is_abandoned, has_watchdog: false, is_survey_later: true };

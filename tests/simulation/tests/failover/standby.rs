@@ -4,10 +4,11 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use keelson_fencing::takeover::Stage;
-use keelson_objects::storage::moves::Arrival;
-use keelson_standby::controller::{Health, Situation, Step, next_step};
-use keelson_standby::replica::{self, Holding, Proof};
-use keelson_standby::{Report, SetAside, Volume, primary};
+use keelson_volume::failover::{Health, Situation, Step, next_step};
+use keelson_volume::moves::Arrival;
+use keelson_volume::replica::{self, Holding, Proof};
+use keelson_volume::standby::{Report, SetAside};
+use keelson_volume::{Volume, primary};
 
 use crate::world::{Bug, Condition, DATABASE, MAX_LOSS, NAMES, Objects, Pod, Session, World, machine_named};
 
@@ -24,7 +25,9 @@ pub fn mount(world: &mut World, pod: Pod) -> bool {
         world.change().pods[DATABASE] = None;
     }
     let images = world.machines[pod.node].holdings.each_ref().map(|holding| holding.image_generation);
-    if images.contains(&None) || !fresh.volumes.iter().all(|volume| primary::may_mount(volume, NAMES[pod.node])) {
+    if images.contains(&None)
+        || !fresh.volumes.iter().all(|volume| volume.node == NAMES[pod.node] && primary::may_mount(volume).is_ok())
+    {
         return false;
     }
     if fresh.volumes.iter().zip(images).any(|(volume, image)| image != Some(volume.generation())) {
@@ -69,7 +72,7 @@ fn open_session(world: &mut World, node: usize) {
     // Anything can happen between the read and the lock.
     world.send(node, node, move |world| {
         let mut members = grants.iter().zip(&world.machines[node].holdings);
-        if members.all(|(grant, holding)| replica::accepts(grant, holding).is_ok()) {
+        if members.all(|(grant, holding)| replica::accepts(grant, None, holding).is_ok()) {
             world.memory(node).session.get_or_insert(Rc::new(Session { primary: 1 - node, grants }));
         }
     });
@@ -93,7 +96,7 @@ fn pull(world: &mut World, node: usize, session: Rc<Session>) {
             let machine = &mut world.machines[node];
             machine.copied_at = taken_at;
             for (grant, holding) in session.grants.iter().zip(&mut machine.holdings) {
-                holding.record = Some(grant.record(taken_at.as_millis() as u64, 0, None));
+                holding.record = Some(grant.record(None, taken_at.as_millis() as u64, 0, None));
                 holding.proof = Some(Proof { generation: grant.generation, at, time: at.as_secs() as i64 });
             }
         });
@@ -149,7 +152,7 @@ fn situation(world: &World, [pods, nodes, volumes]: [&Objects; 3], is_fresh: boo
         Some((Stage::Stopped, _)) => Health::Fenced,
         _ if world.now < world.machines[node].last_heartbeat + NOT_READY_AFTER => Health::Healthy,
         _ if trusts_silence => Health::Fenced,
-        _ => Health::Down,
+        _ => Health::Silent,
     };
     Situation {
         group: volumes.volumes.clone(),
@@ -157,10 +160,9 @@ fn situation(world: &World, [pods, nodes, volumes]: [&Objects; 3], is_fresh: boo
         is_in_use: pods.pods_on(node).any(|pod| pod.identity == DATABASE) && !trusts_silence,
         is_fresh,
         max_loss: Some(MAX_LOSS),
-        is_tied: false,
-        is_standby_cordoned: false,
         // A wall clock can show anything.
         now: 0,
+        ..Situation::default()
     }
 }
 
@@ -173,7 +175,7 @@ pub fn controller(world: &mut World, server: usize) {
         step = next_step(volume, &situation(world, [&fresh, &fresh, &cache], true));
     }
     let (index, changed) = match step {
-        Step::Nothing | Step::Explain(_) | Step::ReadFresh => return,
+        Step::Nothing | Step::Explain(_) | Step::ReadFresh | Step::StopPods => return,
         Step::Mark(member, failover) => (member, Volume { failover: Some(failover), ..group[member].clone() }),
         Step::Unmark => (index, Volume { failover: None, ..volume.clone() }),
         Step::Abandon(abandoned) => (index, Volume { failover: None, abandoned: Some(abandoned), ..volume.clone() }),

@@ -30,11 +30,14 @@ use crate::harness::{
     kept_logs, self_checking,
 };
 
-pub const SCENARIOS: [Scenario<World>; 31] = [
+pub const SCENARIOS: [Scenario<World>; 37] = [
     Scenario::apart("fast-failover", failover::fencing::stops_a_pod_before_it_is_replaced),
     Scenario::apart("fast-failover-paused", failover::fencing::refuses_a_pod_that_outlives_its_lease).slow(),
     Scenario::apart("fast-failover-restarts", failover::fencing::stops_pods_only_without_a_majority).slow(),
     Scenario::apart("postgres-replication", failover::postgres::replication_loses_nothing).slow(),
+    Scenario::apart("postgres-shutdowns", failover::ordinary_days::lose_no_row).slow(),
+    Scenario::apart("postgres-dead-disks", failover::ordinary_days::outlive_their_disks).slow(),
+    Scenario::apart("postgres-forced-deletion", failover::ordinary_days::outlive_a_forced_deletion).slow(),
     Scenario::apart("disks-power-cuts", || power_cuts::a_few(0)),
     Scenario::apart("disks-power-cuts-on-xfs", || power_cuts::a_few(1)).slow(),
     Scenario::apart("disks-damaged-files", damage::a_few),
@@ -54,6 +57,7 @@ pub const SCENARIOS: [Scenario<World>; 31] = [
     Scenario::apart("sized-volumes", sized::grow_and_have_snapshots),
     Scenario::apart("sized-conversion-and-restore", sized::are_converted_moved_and_restored).slow(),
     Scenario::apart("sized-block-devices", sized::are_block_devices).slow(),
+    Scenario::apart("sized-classes", sized::classes::are_obeyed),
     Scenario::apart("sized-damage", sized::damage::is_shown_and_restored).slow(),
     Scenario::apart("sized-overbooking", sized::room::is_not_overbooked).slow(),
     Scenario::apart("sized-short-disk", sized::room::is_made_in_order).slow(),
@@ -61,11 +65,14 @@ pub const SCENARIOS: [Scenario<World>; 31] = [
     Scenario::apart("standby-failovers", standbys::take_over).slow(),
     Scenario::apart("standby-restores", standbys::outlast_a_restore).slow(),
     Scenario::apart("standby-lost-nodes", standbys::are_replaced).slow(),
+    Scenario::apart("standby-older-disk", standbys::outlast_an_older_disk).slow(),
+    Scenario::apart("standby-without-room", standbys::take_over_only_what_they_can_run).slow(),
     Scenario::apart("standby-old-writers", standbys::refuse_an_old_writer).slow(),
 ];
 
-pub const LONG: [Scenario<World>; 10] = [
+pub const LONG: [Scenario<World>; 11] = [
     Scenario::apart("postgres-failover", failover::postgres::seeded),
+    Scenario::apart("postgres-broken-link", failover::ordinary_days::outlive_a_broken_link),
     Scenario::apart("standby-bench", volume_bench::standby),
     Scenario::apart("machine-power-cuts", power_cuts::many),
     Scenario::apart("every-file-damaged", damage::all),

@@ -4,7 +4,8 @@ use std::collections::HashSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use keelson_objects::storage::moves::{REQUEST, State};
+use keelson_volume::Volume;
+use keelson_volume::moves::{REQUEST, State};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use serde_json::{Value, json};
@@ -182,7 +183,7 @@ fn request_until(server: &Machine, target: &str, moment: Moment) -> Result<()> {
         server.kubectl(&format!("annotate pv --all --overwrite {REQUEST}={target}"))?;
         let begun = Instant::now();
         while begun.elapsed() < Duration::from_secs(120) {
-            let state = State::of_value(&volume(server)?);
+            let state = Volume::of_value(&volume(server)?).moves;
             let has_come = match moment {
                 Moment::Copying => state.current.is_some(),
                 Moment::Stopping => state.holds_pods(),
@@ -200,7 +201,7 @@ fn request_until(server: &Machine, target: &str, moment: Moment) -> Result<()> {
 }
 
 fn wait_for_end(server: &Machine) -> Result<State> {
-    eventually("the move is finished or undone", || match State::of_value(&volume(server)?) {
+    eventually("the move is finished or undone", || match Volume::of_value(&volume(server)?).moves {
         state @ State { request: None, current: None, report: None, .. } => Ok(state),
         state => Err(format!("{state:?}").into()),
     })

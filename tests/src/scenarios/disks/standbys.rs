@@ -3,7 +3,8 @@
 use std::time::Instant;
 
 use keelson_objects::fencing::FENCE;
-use keelson_standby::{Freshness, MAX_DATA_LOSS, REQUEST, SET_ASIDE, Volume, common_pair};
+use keelson_volume::standby::{Freshness, MAX_DATA_LOSS, REQUEST, SET_ASIDE};
+use keelson_volume::{Volume, common_pair};
 use serde_json::json;
 
 use super::super::operations::call;
@@ -66,7 +67,7 @@ impl Cluster {
 
     fn wait_until_all(&self, what: &str, holds: impl Fn(&Volume) -> bool) -> Result<()> {
         eventually(what, || {
-            let path = format!("/api/v1/persistentvolumes?labelSelector={}", keelson_standby::NODE);
+            let path = format!("/api/v1/persistentvolumes?labelSelector={}", keelson_volume::standby::NODE);
             let listed = call(&self.server, "GET", &path, None)?;
             let group = [0, 1].map(|index| Volume::of_value(&listed["items"][index]));
             if common_pair(&group).is_some() && group.iter().all(&holds) {
@@ -89,6 +90,13 @@ impl Cluster {
         })
     }
 
+    fn wait_until_says(&self, words: &str, text: &str) -> Result<()> {
+        eventually(&format!("`{words}` says {text:?}"), || {
+            let said = self.keelson(words).unwrap_or_else(|error| error.to_string());
+            if said.contains(text) { Ok(()) } else { Err(said.into()) }
+        })
+    }
+
     fn wait_for_pod(&self, node: usize) -> Result<()> {
         eventually(&format!("the pod is on {}", NODES[node]), || {
             let pod = get(&self.server, "pods/db-0")?;
@@ -108,7 +116,11 @@ impl Cluster {
     /// Writes a word on the primary, and waits until it is in the standby's image.
     fn replicate(&self, primary: usize, word: &str) -> Result<()> {
         self.run_on(primary, &format!("echo {word} >/data/mark"))?;
-        let standby = &self.workers[1 - primary].0;
+        self.wait_for_copy(1 - primary, word)
+    }
+
+    fn wait_for_copy(&self, standby: usize, word: &str) -> Result<()> {
+        let standby = &self.workers[standby].0;
         let copies = format!("{}/*/.standby", images_of(standby));
         eventually("the standby has the word", || standby.shell(&format!("grep -qzF {word} {copies}/*/filesystem")))
             .map(drop)
@@ -153,10 +165,7 @@ impl Cluster {
 pub fn shorten_drains() -> Result<()> {
     let cluster = Cluster::start()?;
     for words in ["volumes", "status", "why pvc/db", "plan lose left"] {
-        eventually(&format!("`{words}` shows the lag"), || {
-            let said = cluster.keelson(words).unwrap_or_else(|error| error.to_string());
-            if said.contains("right (<15s behind)") { Ok(()) } else { Err(said.into()) }
-        })?;
+        cluster.wait_until_says(words, "right (<15s behind)")?;
     }
     assert_says(&agent_metrics(&cluster.server, "right")?, "keelson_volume_standby_lag_seconds{");
     assert_fails(cluster.keelson("volume failover db --machine-is-off"), "left is healthy");
@@ -313,4 +322,61 @@ pub fn are_replaced() -> Result<()> {
     cluster.wait_for_warning("NoStandby")?;
     cluster.server.kubectl("uncordon node-1")?;
     cluster.wait_for_standby("node-1")
+}
+
+/// The right node's disk goes back in time while it is the primary, and once more when it has become the standby.
+pub fn outlast_an_older_disk() -> Result<()> {
+    let cluster = Cluster::start()?;
+    // A worker hands over by its own identity.
+    let [left, right] = [LEFT, RIGHT].map(|node| &cluster.workers[node].0);
+    assert_says(&left.keelson("down", &[])?, "moved to right");
+    start(left, "up")?;
+    let while_stopped = |line: &str| {
+        right.keelson("down", &["--grace-period=0"])?;
+        right.shell(&format!("cd {} && {line}", images_of(right)))?;
+        start(right, "up")
+    };
+    cluster.run_on(RIGHT, "echo earlier >/data/mark")?;
+    while_stopped("cp -a images earlier")?;
+    cluster.replicate(RIGHT, "after-the-copy")?;
+    while_stopped("rm -r images && cp -a earlier images")?;
+    cluster.wait_until_says("why pvc/db", "older than its standby")?;
+    assert_fails(cluster.keelson("volume move db"), "older than its standby");
+    cluster.keelson("volume failover db")?;
+    cluster.assert_one_instant(LEFT, "after-the-copy")?;
+    cluster.wait_for_standby("right")?;
+
+    while_stopped("rm -r images && mv earlier images")?;
+    cluster.replicate(LEFT, "copied-again")?;
+
+    // A move to a third node takes the version along, and so does not pass for an older disk.
+    cluster.server.kubectl("uncordon node-1")?;
+    cluster.keelson("volume move db --to node-1")?;
+    eventually("the pod writes on the third node", || {
+        in_pod(&cluster.server, "db-0", "echo from-the-third >/data/mark")
+    })?;
+    cluster.wait_for_copy(RIGHT, "from-the-third")
+}
+
+pub fn take_over_only_what_they_can_run() -> Result<()> {
+    let mut cluster = Cluster::start()?;
+    cluster.allow_loss("1h")?;
+    // Without its Secret, only the left node has the image.
+    cluster.server.kubectl("delete secret pull")?;
+    assert_says(&cluster.keelson("volume move db")?, "moved to right");
+    cluster.wait_for_pod(LEFT)?;
+    prepare(&cluster.server)?;
+
+    cluster.replicate(LEFT, "on-both-nodes")?;
+    cluster.server.kubectl("taint node right closed:NoSchedule")?;
+    for words in ["volumes", "status", "why pvc/db", "plan lose left"] {
+        cluster.wait_until_says(words, "right cannot take pod default/db-0")?;
+    }
+    cluster.switch_off(LEFT)?;
+    cluster.fence(LEFT)?;
+    cluster.delete_pod()?;
+    cluster.wait_for_warning("right cannot take pod")?;
+    cluster.wait_until_says("why pod/db-0", "keelson volume failover")?;
+    cluster.server.kubectl("taint node right closed-")?;
+    cluster.assert_one_instant(RIGHT, "on-both-nodes")
 }

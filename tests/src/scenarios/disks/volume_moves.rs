@@ -1,6 +1,7 @@
 //! Local volumes move between machines, under their pods.
 
-use keelson_objects::storage::moves::State;
+use keelson_volume::Volume;
+use keelson_volume::moves::State;
 use serde_json::{Value, json};
 
 use super::super::operations::call;
@@ -80,7 +81,7 @@ impl Pair {
     fn wait_until_all(&self, holds: fn(&State) -> bool) -> Result<()> {
         eventually("the moves of both volumes get on", || {
             let volumes = call(&self.server, "GET", "/api/v1/persistentvolumes", None)?;
-            let states = [0, 1].map(|index| State::of_value(&volumes["items"][index]));
+            let states = [0, 1].map(|index| Volume::of_value(&volumes["items"][index]).moves);
             if states.iter().all(holds) { Ok(()) } else { Err(format!("{states:?}").into()) }
         })
     }

@@ -1,10 +1,7 @@
 //! What an agent needs for the volumes of its pods.
 
-use keelson_objects::{
-    meta,
-    selector::label,
-    storage::{directories, moves},
-};
+use keelson_objects::{meta, selector::label, storage::directories};
+use keelson_volume::Volume;
 use serde_json::Value;
 
 use super::{Attributes, NodeAuthorizer, Permission, Use, no_relationship_message};
@@ -49,11 +46,11 @@ impl NodeAuthorizer {
         }
         let volume = self.volumes.as_ref().and_then(|kind| self.cache.get(kind, "", request.name));
         let volume = volume.and_then(|volume| volume.value().ok()).unwrap_or_default();
-        let labels = [directories::NODE, keelson_standby::NODE];
+        let labels = [directories::NODE, keelson_volume::standby::NODE];
         match request.verb {
             "get" | "patch" if labels.iter().any(|key| meta::label(&volume, key) == Some(node)) => Ok(()),
             "get" if self.is_claimed_on(request, node, &volume) => Ok(()),
-            "get" if moves::State::of_value(&volume).current.is_some_and(|current| current.to == node) => Ok(()),
+            "get" if Volume::of_value(&volume).moves.current.is_some_and(|current| current.to == node) => Ok(()),
             "get" => Err(no_relationship_message(node)),
             "list" | "watch" if labels.iter().any(|key| selects_storage_of(label_selector, key, node)) => Ok(()),
             "list" | "watch" => Err(format!("can only list/watch volumes with the label {}={node}", directories::NODE)),

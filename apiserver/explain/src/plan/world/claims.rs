@@ -142,9 +142,6 @@ fn by_class(claim: &Value, class: &Value) -> Provision {
         {
             "provisions nothing for a claim with a selector, and no PersistentVolume suits it"
         }
-        directories::PROVISIONER | sized::PROVISIONER if !waits_for_a_pod(class) => {
-            "needs the volumeBindingMode WaitForFirstConsumer"
-        }
         sized::PROVISIONER if has_source => {
             return Provision::Unknown("whether its data source can be copied".to_owned());
         }

@@ -37,7 +37,8 @@ causes! {
     NetworkUnavailable(recorded: String): "{this} has NetworkUnavailable: {recorded}", "check its network plugin";
     ImagesDamaged(recorded: String): "{this} has ImagesDamaged: {recorded}",
         ("{}", CONDITIONS.iter().find(|(name, _)| *name == IMAGES_DAMAGED).map_or("", |(_, next)| next));
-    VolumesLost(recorded: String): "{this} has VolumesLost: {recorded}", "{RECOVER_VOLUME}";
+    VolumesLost(recorded: String): "{this} has VolumesLost: {recorded}",
+        "for a claim with a standby, type `keelson volume failover`. Otherwise {RECOVER_VOLUME}";
     PodsStalled(recorded: String): "{this} has PodsStalled: {recorded}", "{RECOVER_POD}";
 
     DiskFull(disk: String, used: u64, total: u64) as VolumeFull [BreaksStart]:

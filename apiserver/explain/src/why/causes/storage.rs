@@ -2,6 +2,8 @@
 
 use keelson_objects::storage::damage::RECOVER_VOLUME;
 use keelson_process::terminal::quoted;
+use keelson_volume::Summary;
+use keelson_volume::standby::REQUEST;
 
 use super::words::{Age, List, size};
 use crate::objects::Ref;
@@ -58,13 +60,23 @@ causes! {
         "on that machine, see what it waits for: ps -eLo state,wchan:30,comm | grep ^D, dmesg, and iostat -x";
 
     InvalidStandby(why: String): "{this} never fails over by itself: {why}", "correct the annotation";
-    StandbyBehind(summary: keelson_standby::Summary, is_ahead: bool): "{this} has no current standby: {summary}",
-        ("{}", match (format!("keelson volume failover {}/{}", this.namespace, this.name), summary.lag_seconds) {
-            _ if summary.node.is_none() => "add a node that has room for the volume and can run its pods".to_owned(),
-            (command, _) if *is_ahead => format!("the cluster was restored from before a failover. To go on with the newer data: {command}"),
-            (command, Some(_)) => format!("if the volume's node is lost, give up the latest writes: {command}"),
+    Unprotected(why: String) as InvalidStandby: "{this} would not fail over by itself: {why}", "remove that obstacle, and check `keelson volumes`";
+    StandbyBehind(summary: Summary): "{this} has no current standby: {summary}",
+        ("{}", match (&summary.node, summary.lag_seconds) {
+            (None, _) => "add a node that has room for the volume and can run its pods".to_owned(),
+            (_, Some(_)) => format!("if the volume's node is lost, give up the latest writes: {}", fail_over(this)),
             (_, None) => "see that the standby's node runs and has room, and wait for the copy".to_owned(),
         });
+    FailoverWaits(summary: Summary, why: String) as StandbyBehind:
+        "the node or the disk of {this} is down, and its standby on {summary} does not take over by itself: {why}",
+        ("remove that obstacle, bring the node back, or give up the latest writes: {}", fail_over(this));
+    StandbyAhead(node: String) as StandbyBehind:
+        "{this} is older than its standby on {node}, because its disk or the cluster was restored. No new pod gets it",
+        ("to go on with the newer data: {}. To erase that, remove the claim's annotation {REQUEST}", fail_over(this));
+}
+
+fn fail_over(claim: &Ref) -> String {
+    format!("keelson volume failover {}/{}", claim.namespace, claim.name)
 }
 
 /// The volume stays reserved for a claim of the earlier name, so that no other tenant's claim gets its data.

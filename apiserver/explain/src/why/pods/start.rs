@@ -62,11 +62,18 @@ pub fn claims(inquiry: &Inquiry, pod: &Pod) -> impl Iterator<Item = Claim> {
 fn of_claims(inquiry: &Inquiry, pod: &Pod) -> Vec<Problem> {
     let named = pod.spec.volumes.iter().filter_map(Volume::claim);
     let missing = named.filter_map(|name| inquiry.if_missing(CLAIMS, &pod.namespace, name, pod));
-    missing.chain(inquiry.follow_all(claims(inquiry, pod).filter(|claim| claim.status.phase != "Bound"))).collect()
+    let failovers = claims(inquiry, pod).filter_map(|claim| storage::failover(inquiry, &claim));
+    missing
+        .chain(failovers)
+        .chain(inquiry.follow_all(claims(inquiry, pod).filter(|claim| claim.status.phase != "Bound")))
+        .collect()
 }
 
 pub fn lost_data(inquiry: &Inquiry, pod: &Pod) -> Vec<Problem> {
-    claims(inquiry, pod).filter_map(|claim| storage::lost_data(inquiry, &claim, &claim.spec.volume_name)).collect()
+    let problem = |claim| {
+        storage::failover(inquiry, &claim).or_else(|| storage::lost_data(inquiry, &claim, &claim.spec.volume_name))
+    };
+    claims(inquiry, pod).filter_map(problem).collect()
 }
 
 /// Checks a pod in which no container has failed.

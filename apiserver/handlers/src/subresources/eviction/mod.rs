@@ -10,8 +10,8 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use keelson_objects::status::{GroupResource, Reason, StatusError};
-use keelson_objects::storage::moves::ON_DRAIN;
 use keelson_objects::{meta, time};
+use keelson_volume::moves::ON_DRAIN;
 use serde_json::{Value, json};
 
 use crate::cluster::Cluster;

@@ -2,9 +2,9 @@
 
 use jiff::Timestamp;
 use keelson_objects::status::StatusError;
-use keelson_objects::storage::{moves, sized};
 use keelson_objects::surge::{ANNOTATION, CONDITION, LIFETIME, remaining};
 use keelson_objects::{meta, time};
+use keelson_volume::Volume;
 use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
@@ -46,9 +46,9 @@ pub fn decide(cluster: &Cluster, pod: &Value, is_requested: bool) -> Surge {
         let name = volume.sub("persistentVolumeClaim").text("claimName");
         let holds_pods = |claim: &Value| {
             let volume = cluster.cached("", "persistentvolumes", "", claim.sub("spec").text("volumeName"));
-            volume.and_then(|volume| volume.value().ok()).is_some_and(|volume| {
-                moves::State::of_value(&volume).holds_pods() || sized::State::of_value(&volume).operation.is_some()
-            })
+            volume
+                .and_then(|volume| volume.value().ok())
+                .is_some_and(|volume| Volume::of_value(&volume).hold().is_some())
         };
         if find("", "persistentvolumeclaims", name).is_some_and(|claim| !is_shared(&claim) || holds_pods(&claim)) {
             return Surge::Impossible(format!("only one node can mount its PersistentVolumeClaim {name}"));

@@ -1,8 +1,9 @@
 //! Holds an eviction back until the pod's local volumes have been copied to another node, where an annotation asks for that.
 
 use keelson_objects::status::StatusError;
-use keelson_objects::storage::moves::{self, FOR_DRAIN, REQUEST, State};
 use keelson_objects::{meta, time};
+use keelson_volume::Volume;
+use keelson_volume::moves::{self, FOR_DRAIN, REQUEST};
 use serde_json::Value;
 
 use crate::cluster::Cluster;
@@ -42,7 +43,7 @@ pub async fn move_first(cluster: &Cluster, request: &Request, pod: &Value) -> Re
 
 /// Requests the volume's move if that is due. Returns `None` once its pods may go.
 async fn reason_to_wait(cluster: &Cluster, request: &Request, volume: &Value) -> Result<Option<String>, StatusError> {
-    let state = State::of_value(volume);
+    let state = Volume::of_value(volume).moves;
     if state.request.is_none() {
         let now = time::now().as_second();
         if let Some(failure) = state.failure.clone().filter(|failure| (now - RETRY_SECONDS..=now).contains(&failure.at))

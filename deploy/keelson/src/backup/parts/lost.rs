@@ -6,16 +6,17 @@ use std::collections::BTreeMap;
 use futures::StreamExt as _;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
 use keelson_cli::{Error, Result, output, say};
-use keelson_client::local_volumes::{image_mode, shape};
+use keelson_client::local_volumes::{image_mode, shape, state_of};
 use keelson_client::storage::volume_name;
 use keelson_client::{DeleteOptions, ListOptions, Patch, reference};
 use keelson_copier::{Fill, Inspection, RestoreOptions, Size, Verdict};
 use keelson_objects::storage::backups::LINEAGE;
 use keelson_objects::storage::kept;
-use keelson_objects::storage::sized::{self, ROLL_BACK_TO};
-use keelson_standby::Freshness;
+use keelson_objects::storage::sized::ROLL_BACK_TO;
 use keelson_supervisor::backup::volumes::copier::Agent;
 use keelson_supervisor::backup::volumes::{Contents, Record};
+use keelson_volume::image;
+use keelson_volume::standby::Freshness;
 use serde_json::{Value, json};
 
 use super::target::{Target, request};
@@ -97,6 +98,7 @@ async fn one(
             record.title()
         );
     } else {
+        spare_standby(target, record, node_name).await?;
         write(target, agent, record, &mut volume, &found).await?;
     }
     if !present.is_some_and(|present| plan::is_same_directory(present, &volume)) {
@@ -113,6 +115,21 @@ async fn one(
     move_pods(target, record, node_name).await
 }
 
+/// Fails if the volume is to be restored on another node while its standby has a copy, which would then be erased as a leftover.
+async fn spare_standby(target: &Target<'_>, record: &Record, node: &str) -> Result<()> {
+    let present = request("read a volume", target.client.all().find(record.volume_name())).await?;
+    let (volume, title) = (state_of(&present.unwrap_or_default()), record.title());
+    match volume.standby().filter(|_| volume.node != node && volume.freshness() != Freshness::Missing) {
+        Some(standby) if target.reach_now(standby).await.is_ok() => Err(Error::new(format!(
+            "its standby on {standby} may be newer than the backup"
+        ))
+        .hint(format!(
+            "to use that copy: keelson volume failover {title}; to give it up, restore with --claim {title} --overwrite"
+        ))),
+        _ => Ok(()),
+    }
+}
+
 /// A lost volume may fill its disk as far as it could before, unless that would erase the data of a deleted claim.
 fn fill_on(target: &Target<'_>, node: &str) -> Fill {
     let mut volumes = target.volumes.values().filter(|it| plan::node_of(it) == Some(node)).map(|it| json!(it));
@@ -125,7 +142,7 @@ fn stays(target: &Target<'_>, record: &Record, volume: &PersistentVolume, found:
     let (title, node, lineage) = (record.title(), plan::node_of(volume).unwrap_or_default(), found.lineage.as_ref());
     let present = target.volumes.get(record.volume_name());
     if node != target.home(record.volume_name(), record) {
-        let state = keelson_standby::Volume::of_value(&json!(present));
+        let state = present.map(state_of).unwrap_or_default();
         if state.standby() == Some(node) && state.freshness() == Freshness::Ahead {
             return Ok(true);
         }
@@ -201,7 +218,7 @@ async fn reset_image(target: &Target<'_>, record: &Record, volume: &PersistentVo
     let claims = target.client.namespaced::<PersistentVolumeClaim>(record.namespace());
     let no_rollback = Patch::Merge(json!({"metadata": {"annotations": {ROLL_BACK_TO: null}}}));
     request("annotate the claim", claims.patch(record.claim_name(), &no_rollback)).await?;
-    let annotations = Value::from_iter(sized::ANNOTATIONS.map(|key| (key, Value::Null)));
+    let annotations = Value::from_iter(image::ANNOTATIONS.map(|key| (key, Value::Null)));
     let capacity = volume.spec.as_ref().map(|spec| &spec.capacity);
     let patch = json!({"metadata": {"annotations": annotations}, "spec": {"capacity": capacity}});
     target.patch_volume(record.volume_name(), patch).await

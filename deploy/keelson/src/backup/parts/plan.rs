@@ -10,8 +10,9 @@ use keelson_client::storage::claim_behind;
 use keelson_objects::storage::backups::{LAST_BACKUP, LINEAGE, READ_BACK, RESTORING};
 use keelson_objects::storage::directories::{CREATE, NODE};
 use keelson_objects::storage::kept::UNDELETED_FROM;
-use keelson_objects::storage::sized::{self, OPERATION_FAILURE, ROLL_BACK_TO, SOURCE_NODE};
-use keelson_objects::storage::{BIND_COMPLETED, BOUND_BY_CONTROLLER, PROVISIONER, SELECTED_NODE, moves};
+use keelson_objects::storage::sized::{OPERATION_FAILURE, ROLL_BACK_TO, SOURCE_NODE};
+use keelson_objects::storage::{BIND_COMPLETED, BOUND_BY_CONTROLLER, PROVISIONER, SELECTED_NODE};
+use keelson_volume::{image, moves};
 use serde_json::json;
 
 pub fn name(metadata: &ObjectMeta) -> &str {
@@ -42,9 +43,9 @@ pub fn placed(earlier: &PersistentVolume, node: &Node, claim: ObjectReference) -
     let path = path_on(node, name(&metadata), image_mode(earlier))
         .ok_or_else(|| Error::new(format!("the node {node_name} keeps no volumes")))?;
     let stays = |key: &str| {
-        ![&moves::ANNOTATIONS[..], &sized::ANNOTATIONS, &keelson_standby::ANNOTATIONS].concat().contains(&key)
+        ![&moves::ANNOTATIONS[..], &image::ANNOTATIONS, &keelson_volume::standby::ANNOTATIONS].concat().contains(&key)
     };
-    metadata.labels.get_or_insert_default().remove(keelson_standby::NODE);
+    metadata.labels.get_or_insert_default().remove(keelson_volume::standby::NODE);
     metadata.annotations.get_or_insert_default().retain(|key, _| stays(key));
     metadata.labels.get_or_insert_default().insert(NODE.to_owned(), node_name.to_owned());
     metadata.annotations.get_or_insert_default().insert(CREATE.to_owned(), "false".to_owned());

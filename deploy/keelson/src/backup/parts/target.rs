@@ -7,18 +7,18 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::StorageClass;
 use keelson_cli::{Error, Result, in_time, retry, say};
-use keelson_client::local_volumes::shape;
+use keelson_client::local_volumes::{shape, state_of};
 use keelson_client::storage::{claim_of, class_of_claim, volume_name};
 use keelson_client::{Client, ListOptions, Patch, reference};
 use keelson_copier::{Job, Reply, RestoreOptions, Restored, Size};
 use keelson_objects::storage::backups::RESTORING;
 use keelson_objects::storage::kept::{self, OWNER};
-use keelson_objects::storage::moves;
 use keelson_supervisor::api;
 use keelson_supervisor::backup::objects::Objects;
 use keelson_supervisor::backup::volumes::copier::Agent;
 use keelson_supervisor::backup::volumes::{Record, Repository, Rights};
 use keelson_supervisor::cluster::{Cluster, Layout};
+use keelson_volume::moves;
 use serde_json::{Value, json};
 
 use super::options::Options;
@@ -123,7 +123,7 @@ impl<'a> Target<'a> {
             return Ok(None);
         };
         let (name, uid) = (record.volume_name().to_owned(), volume.metadata.uid.clone().unwrap_or_default());
-        let job = Job::MovedTo { name, uid, generation: moves::State::of(&volume.metadata.annotations).generation() };
+        let job = Job::MovedTo { name, uid, generation: state_of(volume).generation() };
         Ok(agent
             .run::<Option<String>>(&record.title(), &job, &mut [])
             .await?

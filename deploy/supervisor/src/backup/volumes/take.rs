@@ -6,10 +6,9 @@ use std::time::{Duration, Instant};
 use futures::StreamExt as _;
 use k8s_openapi::api::core::v1::{Namespace, Node, PersistentVolume, PersistentVolumeClaim, Pod};
 use keelson_cli::{Error, Result, in_time, say};
-use keelson_client::local_volumes::node_of;
+use keelson_client::local_volumes::{node_of, state_of};
 use keelson_client::{Client, ListOptions};
 use keelson_copier::{Copied, Job, Source};
-use keelson_objects::storage::moves;
 use serde::{Deserialize, Serialize};
 
 use super::choice::{self, Choice};
@@ -129,12 +128,11 @@ impl Taking<'_> {
 
     /// Copies those volumes again that have failed because they have gone to another node.
     async fn follow_moves(&self, records: &mut Vec<Record>) -> Result<()> {
-        let state = |volume: &PersistentVolume| moves::State::of(&volume.metadata.annotations);
         let mut moved = HashSet::new();
         for _ in 0..ATTEMPTS_AFTER_MOVE {
             let mut present = self.failed_volumes(records).await?;
             let deadline = Instant::now() + MOVE_TIMEOUT;
-            while present.values().any(|volume| state(volume).holds_pods()) && Instant::now() < deadline {
+            while present.values().any(|volume| state_of(volume).moves.holds_pods()) && Instant::now() < deadline {
                 tokio::time::sleep(MOVE_POLL).await;
                 present = self.failed_volumes(records).await?;
             }
@@ -143,7 +141,7 @@ impl Taking<'_> {
                 let volume = present.remove(record.volume_name());
                 if volume
                     .as_ref()
-                    .is_some_and(|volume| state(volume).generation() != state(&record.volume).generation())
+                    .is_some_and(|volume| state_of(volume).generation() != state_of(&record.volume).generation())
                 {
                     moved.insert(record.title());
                 }

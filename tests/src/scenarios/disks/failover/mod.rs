@@ -1,6 +1,7 @@
 //! Two servers and a witness, of which one server dies, is cut off, or only seems to.
 
 pub mod fencing;
+pub mod ordinary_days;
 pub mod postgres;
 
 use serde_json::Value;

@@ -8,12 +8,12 @@ use rand::{Rng as _, SeedableRng as _};
 
 use super::super::database::Database;
 use super::super::postgres::sampling;
-use super::super::{Site, get, mount, new_disk, prepare, seeds, start, warnings};
-use super::{cut_off, home_of, reconnect, require};
+use super::super::{DISK_BYTES, Site, get, mount, new_disk, prepare, seeds, start, warnings};
+use super::{NODES, cut_off, home_of, reconnect, require};
 use crate::harness::{Disk, FileSystem, Kubectl, Machine, Result, eventually, postgres, program};
 
 const MANUAL: &str = include_str!("../../../../../docs/tasks/database-failover.md");
-const STATED_LOSS: Duration = Duration::from_secs(60);
+pub(super) const STATED_LOSS: Duration = Duration::from_secs(60);
 
 /// The manual's blocks of commands, in their order.
 #[derive(Clone, Copy)]
@@ -33,7 +33,7 @@ impl Block {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Fault {
+pub(super) enum Fault {
     PulledPlug,
     Partition,
     OneWayPartition,
@@ -42,7 +42,7 @@ enum Fault {
 pub struct Setup {
     /// The two servers, and the witness.
     pub machines: [Machine; 3],
-    disks: Vec<Disk>,
+    pub(super) disks: Vec<Disk>,
     image: String,
     site: Site,
 }
@@ -50,6 +50,25 @@ pub struct Setup {
 impl Setup {
     /// The servers get disks with these file systems, or else use the host's.
     pub fn new(file_systems: &[FileSystem]) -> Result<Setup> {
+        let setup = Setup::without_database(file_systems)?;
+        setup.type_on(0, Block::Database).map(|_| setup)
+    }
+
+    /// Each server has a disk for its volumes alone: the first one ext4, and the second XFS.
+    pub(super) fn with_data_disks() -> Result<Setup> {
+        let mut setup = Setup::without_database(&[])?;
+        for ((machine, node), file_system) in setup.machines.iter().zip(NODES).zip([FileSystem::Ext4, FileSystem::Xfs])
+        {
+            let folder = machine.cluster.root().join(format!("var/lib/keelson/nodes/{node}/agent/volumes"));
+            std::fs::create_dir_all(&folder)?;
+            let disk = Disk::format(file_system, DISK_BYTES, &folder)?;
+            mount(machine, &disk, false)?;
+            setup.disks.push(disk);
+        }
+        setup.type_on(0, Block::Database).map(|_| setup)
+    }
+
+    fn without_database(file_systems: &[FileSystem]) -> Result<Setup> {
         let site = Site::new()?;
         let machines = [site.fleet.machine("alpha")?, site.fleet.machine("beta")?, site.fleet.machine("gamma")?];
         let disks = machines.iter().zip(file_systems).map(|(machine, kind)| new_disk(machine, *kind, true));
@@ -65,9 +84,7 @@ impl Setup {
         let patch = r#"patch serviceaccount default -p {"imagePullSecrets":[{"name":"pull"}]}"#;
         eventually("pods can pull", || alpha.kubectl(patch))?;
         let image = site.fleet.on_the_wire(|| site.registry.push(&postgres()?, "postgres", "15"))?;
-        let setup = Setup { machines, disks, image, site };
-        setup.type_on(0, Block::Database)?;
-        Ok(setup)
+        Ok(Setup { machines, disks, image, site })
     }
 
     fn type_on(&self, server: usize, block: Block) -> Result<String> {
@@ -82,15 +99,27 @@ impl Setup {
         server.shell(&format!("{functions}\n{}", block.text().replace("postgres:15", &self.image)))
     }
 
+    /// Both servers have the tables and the container image afterwards.
+    pub(super) fn create_tables(&self) -> Result<()> {
+        let database = Database { server: &self.machines[0], pod: "db-0" };
+        database.run("psql -c \"alter system set max_wal_size = '64MB'\" -c 'select pg_reload_conf()'")?;
+        database.initialize(2)?;
+        database.sql(CREATE)?;
+        database.rows_under_load()?;
+        // A failover to a copy from before the tables would be right, and fail this test.
+        self.await_standby()?;
+        self.machines[0].keelson("volume", &["move", "data-db-0"]).map(drop)
+    }
+
     pub fn await_standby(&self) -> Result<()> {
-        eventually("the standby is current", || {
+        eventually("the database is protected", || {
             let listed = self.machines[0].keelson("volumes", &[])?;
-            require(listed.contains("<15s behind"), listed)
+            require(listed.lines().any(|line| line.ends_with(" yes")), listed)
         })
     }
 
     /// Returns a function that runs a statement from a machine, through the Service.
-    fn client(&self, service: &str) -> Result<impl Fn(&Machine, &str) -> Result<String> + use<>> {
+    pub(super) fn client(&self, service: &str) -> Result<impl Fn(&Machine, &str) -> Result<String> + use<>> {
         let address = get(&self.machines[0], &format!("services/{service}"))?["spec"]["clusterIP"].take();
         Ok(move |from: &Machine, statement: &str| {
             let settings = "PGPASSWORD=change-me PGCONNECT_TIMEOUT=2";
@@ -99,7 +128,7 @@ impl Setup {
     }
 
     /// The cable goes first, since a dying process would close its connections.
-    fn inject(&self, server: usize, fault: Fault) -> Result<()> {
+    pub(super) fn inject(&self, server: usize, fault: Fault) -> Result<()> {
         let machine = &self.machines[server];
         cut_off(machine, fault != Fault::OneWayPartition)?;
         if fault != Fault::PulledPlug {
@@ -109,7 +138,7 @@ impl Setup {
         machine.halt()
     }
 
-    fn heal(&mut self, server: usize, fault: Fault) -> Result<()> {
+    pub(super) fn heal(&mut self, server: usize, fault: Fault) -> Result<()> {
         let machine = &mut self.machines[server];
         if fault != Fault::PulledPlug {
             return reconnect(machine);
@@ -122,20 +151,13 @@ impl Setup {
 }
 
 const CREATE: &str = "create table marks (id uuid primary key default gen_random_uuid())";
-const INSERT: &str = "insert into marks default values returning id";
+pub(super) const INSERT: &str = "insert into marks default values returning id";
 
 /// Each seed takes the database's machine away under pgbench. A client on that machine writes for as long as it can.
 pub fn seeded() -> Result<()> {
     let mut setup = Setup::new(&[FileSystem::Ext4, FileSystem::Xfs])?;
     let (sql, mut outages, mut kept) = (setup.client("db")?, Vec::new(), HashSet::new());
-    let database = Database { server: &setup.machines[0], pod: "db-0" };
-    database.run("psql -c \"alter system set max_wal_size = '64MB'\" -c 'select pg_reload_conf()'")?;
-    database.initialize(2)?;
-    database.sql(CREATE)?;
-    database.rows_under_load()?;
-    // A failover to a copy from before the tables would be right, and fail this test.
-    setup.await_standby()?;
-    setup.machines[0].keelson("volume", &["move", "data-db-0"])?;
+    setup.create_tables()?;
     for seed in seeds()? {
         setup.await_standby()?;
         let faults =
@@ -173,7 +195,7 @@ pub fn seeded() -> Result<()> {
 }
 
 /// Returns the time from the first acknowledged write that is missing to the last one. Nothing after a gap may be present.
-fn lost_time(written: &[(String, Instant)], present: &str) -> Result<Duration> {
+pub(super) fn lost_time(written: &[(String, Instant)], present: &str) -> Result<Duration> {
     let lost = Vec::from_iter(written.iter().skip_while(|(id, _)| present.contains(id)));
     require(!written.is_empty(), "nothing was written")?;
     require(!lost.iter().any(|(id, _)| present.contains(id)), "the copy is not of one instant")?;

@@ -1,5 +1,6 @@
 //! Volumes of the class `sized`, and their snapshots.
 
+pub mod classes;
 pub mod damage;
 pub mod room;
 

@@ -9,7 +9,9 @@ use keelson_objects::meta;
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::state::{CURRENT_WITHIN, Freshness, UNPLACED, Volume};
+use crate::failover::Obstacle;
+use crate::standby::{CURRENT_WITHIN, Freshness, PROTECTION, Protection};
+use crate::volume::Volume;
 
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -20,6 +22,8 @@ pub struct Summary {
     pub lag_seconds: Option<u64>,
     /// The lag, or why there is none, in a few words.
     pub state: String,
+    /// Why the volume would not fail over by itself. It is `None` if the volume is protected.
+    pub unprotected: Option<String>,
 }
 
 impl Summary {
@@ -27,8 +31,8 @@ impl Summary {
     pub fn of(object: &Value, find_node: impl FnOnce(&str) -> Option<Value>, now: i64) -> Option<Summary> {
         let volume = Volume::of_value(object);
         let Some(node) = volume.standby() else {
-            let state = meta::annotation(object, UNPLACED)?.to_owned();
-            return Some(Summary { node: None, is_current: false, lag_seconds: None, state });
+            let (state, unprotected) = (volume.unplaced?, Some("it has no standby".to_owned()));
+            return Some(Summary { node: None, is_current: false, lag_seconds: None, state, unprotected });
         };
         // A node that is down cannot take its last report back.
         let is_down = find_node(node).is_some_and(|node| !is_up(&node));
@@ -43,7 +47,12 @@ impl Summary {
             }
         };
         let is_current = !is_down && volume.freshness() == Freshness::Current;
-        Some(Summary { node: Some(node.to_owned()), is_current, lag_seconds, state })
+        let unprotected = match meta::annotation(object, PROTECTION).and_then(|text| serde_json::from_str(text).ok()) {
+            _ if is_down => Some(Obstacle::StandbyDown.to_string()),
+            Some(Protection { obstacle }) => obstacle.or((!is_current).then(|| Obstacle::NotCurrent.to_string())),
+            None => Some("the controllers have not checked it yet".to_owned()),
+        };
+        Some(Summary { node: Some(node.to_owned()), is_current, lag_seconds, state, unprotected })
     }
 }
 

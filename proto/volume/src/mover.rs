@@ -1,21 +1,21 @@
-//! Decides the next step of a volume's move. Pure.
+//! The controller's decisions about a [move](crate::moves).
 
-use std::sync::Arc;
-
-use keelson_objects::storage::moves::{FOR_DRAIN, Move, Report, Stage, State};
-
-use crate::objects::{Pod, meta, pods};
+use crate::moves::{FOR_DRAIN, Move, Report, Stage, State};
+use crate::table::Activity;
+use crate::volume::Volume;
 
 /// A scheduler with a stale cache can bind a pod to the source for about this long.
 const SCHEDULER_LAG_SECONDS: i64 = 20;
 /// A new pod waits this long for the other pods of its volume to be evicted. A budget may be waiting for that very pod.
 const MAX_HELD_SECONDS: i64 = 60;
 
-/// A local volume, by its node and its annotations.
-pub struct Volume {
+pub struct Pod {
     pub name: String,
+    /// It is empty until the pod is scheduled.
     pub node: String,
-    pub state: State,
+    /// Seconds since the epoch.
+    pub created: i64,
+    pub has_controller: bool,
 }
 
 pub struct Situation {
@@ -26,7 +26,7 @@ pub struct Situation {
     /// True if the move's target exists, and is not cordoned.
     pub is_target_open: bool,
     /// The pods that use the volume, and have neither ended nor been deleted.
-    pub pods: Vec<Arc<Pod>>,
+    pub pods: Vec<Pod>,
     /// The other local volumes of those pods.
     pub siblings: Vec<Volume>,
 }
@@ -54,7 +54,11 @@ pub enum Step {
 
 impl Situation {
     pub fn next_step(&self, now: i64) -> Step {
-        let state = &self.volume.state;
+        let state = &self.volume.moves;
+        // A failover either ends the move, or is abandoned and lets it go on.
+        if self.volume.failover.is_some() || self.volume.unreadable.is_some() {
+            return Step::Nothing;
+        }
         // The source has committed, so even a cancelled move is finished.
         if let Some(Report::Left { to, generation }) = &state.report {
             return Step::Switch { to: to.clone(), generation: *generation };
@@ -64,20 +68,23 @@ impl Situation {
             return Step::GiveUp(why);
         }
         let is_ready = |state: &State| state.stage() == Some(&Stage::Ready) || state.left_for().is_some();
-        if !is_ready(state) || !self.siblings_on_source().all(|sibling| is_ready(&sibling.state)) {
+        if !is_ready(state) || !self.siblings_on_source().all(|sibling| is_ready(&sibling.moves)) {
             Step::Wait
         } else if current.stopping_since.is_none() {
             Step::Stop(Move { stopping_since: Some(now), ..current.clone() })
         } else if state.request.as_deref() == Some(FOR_DRAIN) {
             Step::Wait
         } else {
-            Step::Evict(self.pods_where(|pod| pods::node_name(pod) == self.volume.node))
+            Step::Evict(self.pods_where(|pod| pod.node == self.volume.node))
         }
     }
 
     /// Returns why the move must be given up, if it must.
     fn obstacle(&self, current: &Move, now: i64) -> Option<String> {
-        let state = &self.volume.state;
+        let state = &self.volume.moves;
+        if let Err(other) = self.volume.may_go_on(Activity::Move) {
+            return Some(format!("it is {other}"));
+        }
         if let Some(Stage::Failed(why)) = state.stage() {
             return Some(format!("the copy to {} has failed: {why}", current.to));
         }
@@ -92,7 +99,7 @@ impl Situation {
             Some(_) => {}
         }
         // Once one of a pod's volumes is on the target, the pod can run nowhere else.
-        let is_there = |other: &Volume| other.node == current.to || other.state.left_for().is_some();
+        let is_there = |other: &Volume| other.node == current.to || other.moves.left_for().is_some();
         if !self.is_target_open && !self.siblings.iter().any(is_there) {
             return Some(format!("{} is cordoned or gone", current.to));
         }
@@ -100,7 +107,7 @@ impl Situation {
             let target = other.current.as_ref().map(|other| &other.to);
             other.left_for().is_some() || (other.request.is_some() && target.is_none_or(|to| *to == current.to))
         };
-        if let Some(sibling) = self.siblings_on_source().find(|sibling| !follows(&sibling.state)) {
+        if let Some(sibling) = self.siblings_on_source().find(|sibling| !follows(&sibling.moves)) {
             return Some(format!("its pod also uses the volume {}, which does not follow", sibling.name));
         }
         self.obstacle_to_stopping(current.stopping_since?, now)
@@ -108,36 +115,30 @@ impl Situation {
 
     /// Returns why the pods, which have been held back since this time, will not all come to a stop.
     fn obstacle_to_stopping(&self, since: i64, now: i64) -> Option<String> {
-        let is_overdue = |pod: &Arc<Pod>| {
-            pods::node_name(pod).is_empty()
-                && now - since.max(meta::created(&pod.metadata).as_second()) > MAX_HELD_SECONDS
-        };
+        let is_overdue = |pod: &Pod| pod.node.is_empty() && now - since.max(pod.created) > MAX_HELD_SECONDS;
         if !self.is_unused() && self.pods.iter().any(is_overdue) {
             return Some("its pods are not all evicted at once, which a PodDisruptionBudget may forbid".to_owned());
         }
-        let late =
-            self.pods.iter().find(|pod| pods::node_name(pod) == self.volume.node && is_created_after(pod, since))?;
-        Some(format!("the pod {} was put on its node without Keelson's scheduler", meta::name(&late.metadata)))
+        let late = self.pods.iter().find(|pod| pod.node == self.volume.node && is_created_after(pod, since))?;
+        Some(format!("the pod {} was put on its node without Keelson's scheduler", late.name))
     }
 
     /// Mends what a move can leave: pods on the old node, and a pod whose volumes are on two nodes.
     fn after_arrival(&self) -> Step {
-        let Volume { node, state, .. } = &self.volume;
+        let Volume { node, moves: state, .. } = &self.volume;
         let Some(arrival) = &state.arrival else { return Step::Nothing };
         // A later pod names the old node itself, and so would each of its successors.
         let stranded = self.pods_where(|pod| {
-            !["", node].contains(&pods::node_name(pod))
-                && meta::controller_of(&pod.metadata).is_some()
-                && !is_created_after(pod, arrival.at)
+            !["", node].contains(&pod.node.as_str()) && pod.has_controller && !is_created_after(pod, arrival.at)
         });
         if !stranded.is_empty() {
             return Step::Delete(stranded);
         }
         let apart = self.siblings.iter().find(|sibling| sibling.node != *node);
         match apart.filter(|_| state.request.is_none() && state.failure.is_none()) {
-            Some(sibling) if sibling.state.request.is_some() => Step::Wait,
+            Some(sibling) if sibling.moves.request.is_some() => Step::Wait,
             Some(sibling)
-                if sibling.state.failure.as_ref().is_some_and(|failure| failure.had_begun) && self.is_unused() =>
+                if sibling.moves.failure.as_ref().is_some_and(|failure| failure.had_begun) && self.is_unused() =>
             {
                 Step::Return(sibling.node.clone())
             }
@@ -146,7 +147,7 @@ impl Situation {
     }
 
     fn is_unused(&self) -> bool {
-        self.pods.iter().all(|pod| pods::node_name(pod).is_empty())
+        self.pods.iter().all(|pod| pod.node.is_empty())
     }
 
     fn siblings_on_source(&self) -> impl Iterator<Item = &Volume> {
@@ -160,15 +161,13 @@ impl Situation {
 
 /// Returns true if the pod was created so long after `time` that the scheduler knew what had happened then.
 fn is_created_after(pod: &Pod, time: i64) -> bool {
-    meta::created(&pod.metadata).as_second() > time.saturating_add(SCHEDULER_LAG_SECONDS)
+    pod.created > time.saturating_add(SCHEDULER_LAG_SECONDS)
 }
 
 #[cfg(test)]
 mod tests {
-    use keelson_objects::storage::moves::{Arrival, Failure};
-    use serde_json::json;
-
     use super::*;
+    use crate::moves::{Arrival, Failure};
 
     fn moving(request: &str, stopping_since: Option<i64>, stage: Stage) -> State {
         let (current, report) =
@@ -178,12 +177,8 @@ mod tests {
 
     /// The volume is on `a`. Its one pod was created at the time 100.
     fn situation(state: State, pod_node: &str, sibling: Option<(&str, State)>) -> Situation {
-        let volume = |(node, state): (&str, State)| Volume { name: "v".into(), node: node.into(), state };
-        let owner =
-            json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "s", "uid": "s", "controller": true});
-        let metadata = json!({"name": "p", "creationTimestamp": "1970-01-01T00:01:40Z", "ownerReferences": [owner]});
-        let pod = serde_json::from_str(&json!({"metadata": metadata, "spec": {"nodeName": pod_node}}).to_string())
-            .expect("a pod");
+        let volume = |(node, moves): (&str, State)| Volume { node: node.into(), moves, ..Volume::default() };
+        let pod = Pod { name: "p".into(), node: pod_node.into(), created: 100, has_controller: true };
         let siblings = sibling.map(volume).into_iter().collect();
         Situation {
             volume: volume(("a", state)),

@@ -5,7 +5,29 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::primary;
-use crate::state::{CURRENT_WITHIN, Failover, Freshness, Loss, Report, Stage, Verdict, Volume, common_pair};
+use crate::standby::{CURRENT_WITHIN, Failover, Freshness, Loss, Report, Stage, Verdict};
+use crate::volume::{Volume, common_pair};
+
+/// Orders the states of a volume's data. Each update has a higher one, which the primary stores beside its image before
+/// the update is committed. So a primary with a lower version than the copy's has lost writes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Version {
+    generation: u64,
+    update: u64,
+}
+
+impl Version {
+    /// Returns the version with which a copy becomes the volume.
+    pub fn first_of(generation: u64) -> Version {
+        Version { generation, update: 0 }
+    }
+
+    /// Returns the version of an update that the standby has accepted. The volume's generation and the time put a restored copy,
+    /// which begins without a version, above all that came before it.
+    pub fn next(self, generation: u64, now: u64) -> Version {
+        Version { generation: self.generation.max(generation), update: self.update.saturating_add(1).max(now) }
+    }
+}
 
 /// It is on disk with each whole copy.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -22,6 +44,11 @@ pub struct Record {
     pub handover: Option<u64>,
     /// The generation of the last failover that the standby has agreed to.
     pub seal: Option<u64>,
+    /// A primary of an earlier release keeps no version.
+    pub version: Option<Version>,
+    /// The primary has offered a lower version since.
+    #[serde(default)]
+    pub is_ahead: bool,
 }
 
 /// The copy has all that the primary of this generation wrote before `at`. It is kept in memory, so a restart loses it.
@@ -68,27 +95,52 @@ pub fn authorize(group: &[Volume], caller: &str, node: &str, id: &str) -> Option
     Some(group.iter().map(grant).collect())
 }
 
-/// Fails if the disk shows that the grant is outdated. The copy must stay locked from this check until its last update.
-pub fn accepts(grant: &Grant, holding: &Holding) -> Result<(), &'static str> {
+/// Why a standby accepts no update.
+#[derive(Clone, Copy, Debug, PartialEq, thiserror::Error)]
+pub enum Rejection {
+    #[error("the node has an image of the volume that is not set aside")]
+    HasImage,
+    #[error("the copy is sealed for a failover")]
+    Sealed,
+    /// The record has to get [`Record::is_ahead`].
+    #[error("the copy has later writes than the volume, and stays as it is")]
+    Ahead,
+}
+
+/// Fails if the disk shows that the grant, or the primary's version, is outdated. The copy must stay locked from this check until its
+/// last update.
+pub fn accepts(grant: &Grant, offered: Option<Version>, holding: &Holding) -> Result<(), Rejection> {
     if holding.image_generation.is_some() {
-        return Err("the node has an image of the volume that is not set aside");
+        return Err(Rejection::HasImage);
     }
-    match holding.record.as_ref().filter(|record| record.uid == grant.uid && record.pair == grant.pair) {
-        Some(record) if record.seal > Some(grant.settled) => Err("the copy is sealed for a failover"),
-        Some(record) if record.generation > grant.generation => Err("the copy is from a later primary"),
-        _ => Ok(()),
+    let Some(record) = holding.record.as_ref().filter(|record| record.uid == grant.uid) else { return Ok(()) };
+    let is_same_pair = record.pair == grant.pair;
+    if is_same_pair && record.seal > Some(grant.settled) {
+        return Err(Rejection::Sealed);
     }
+    let is_ahead = match record.version.zip(offered) {
+        Some((own, offered)) => own > offered,
+        None => is_same_pair && record.generation > grant.generation,
+    };
+    if is_ahead { Err(Rejection::Ahead) } else { Ok(()) }
 }
 
 impl Grant {
     /// Returns the record that an update leaves.
-    pub fn record(&self, instant: u64, time: i64, handover: Option<u64>) -> Record {
+    pub fn record(&self, version: Option<Version>, instant: u64, time: i64, handover: Option<u64>) -> Record {
         let (uid, pair) = (self.uid.clone(), self.pair.clone());
-        Record { uid, pair, generation: self.generation, instant, time, handover, seal: None }
+        Record { uid, pair, generation: self.generation, instant, time, handover, version, ..Record::default() }
     }
 }
 
 impl Record {
+    /// Returns the record with which a primary keeps its image as a copy, when it has handed the volume over with this generation.
+    pub fn after_handover(volume: &Volume, generation: u64, time: i64) -> Record {
+        let (uid, pair) = (volume.uid.clone(), volume.pair.clone().map(|pair| pair.id).unwrap_or_default());
+        let version = Some(Version::first_of(generation));
+        Record { uid, pair, generation, instant: generation, time, version, ..Record::default() }
+    }
+
     /// A stale cache can show an earlier failover again, so a seal never goes back.
     pub fn sealed(self, generation: u64) -> Record {
         Record { seal: self.seal.max(Some(generation)), ..self }
@@ -115,7 +167,7 @@ impl Holding {
         self.proof_of(volume).map(|proof| proof.time).or(self.record_of(volume).map(|record| record.time))
     }
 
-    fn is_ahead_of(&self, volume: &Volume) -> bool {
+    fn has_later_image(&self, volume: &Volume) -> bool {
         self.image_generation > Some(volume.generation())
     }
 }
@@ -130,7 +182,7 @@ pub fn awaited(volume: &Volume) -> Option<&Failover> {
 /// Decides on an [`awaited`] failover, while no session runs. There is one holding for each member, and `now` was read after the
 /// failover was seen. Each record must be [`Record::sealed`] on disk before a consent is reported.
 pub fn verdict(failover: &Failover, group: &[Volume], holdings: &[Holding], now: Duration) -> Verdict {
-    let Failover { generation, max_loss, .. } = *failover;
+    let Failover { generation, max_loss, unused_for, .. } = *failover;
     let check = |loss: Loss| match (max_loss, loss.at_most) {
         (Some(_), None) => Err("its standby does not know how old its copy is".to_owned()),
         (Some(limit), Some(lost)) if lost > limit => {
@@ -138,14 +190,14 @@ pub fn verdict(failover: &Failover, group: &[Volume], holdings: &[Holding], now:
         }
         _ => Ok(loss),
     };
-    let loss = loss(group, holdings, now).ok_or_else(|| "its standby has no whole copy".to_owned());
+    let loss = loss(group, holdings, now, unused_for).ok_or_else(|| "its standby has no whole copy".to_owned());
     Verdict { generation, max_loss, outcome: loss.and_then(check) }
 }
 
 /// Returns `None` unless there are copies of all members, of one instant.
-fn loss(group: &[Volume], holdings: &[Holding], now: Duration) -> Option<Loss> {
+fn loss(group: &[Volume], holdings: &[Holding], now: Duration, unused_for: Duration) -> Option<Loss> {
     common_pair(group).filter(|_| group.len() == holdings.len())?;
-    if group.iter().zip(holdings).all(|(member, holding)| holding.is_ahead_of(member)) {
+    if group.iter().zip(holdings).all(|(member, holding)| holding.has_later_image(member)) {
         // Generations count microseconds.
         return Some(Loss { since: (holdings[0].image_generation? / 1_000_000).cast_signed(), at_most: None });
     }
@@ -157,20 +209,23 @@ fn loss(group: &[Volume], holdings: &[Holding], now: Duration) -> Option<Loss> {
         longest = longest.zip(holding.lag(member, now)).map(|(longest, lag)| longest.max(lag));
     }
     // The clock may be a tenth slow.
-    Some(Loss { since, at_most: longest.map(|lag| lag + lag / 9) })
+    let at_most = longest.map(|lag| lag.saturating_sub(unused_for)).map(|lost| lost + lost / 9);
+    Some(Loss { since, at_most })
 }
 
 /// Returns what the volume's report should be.
 pub fn report(volume: &Volume, holding: &Holding, now: Duration) -> Report {
     let freshness = match holding.time(volume) {
-        _ if holding.is_ahead_of(volume) => Freshness::Ahead,
+        _ if holding.has_later_image(volume) => Freshness::Ahead,
+        _ if holding.record_of(volume).is_some_and(|record| record.is_ahead) => Freshness::Ahead,
         None => Freshness::Missing,
         Some(_) if holding.lag(volume, now).is_some_and(|lag| lag <= CURRENT_WITHIN) => Freshness::Current,
         Some(since) => Freshness::Behind { since },
     };
     // A rejection stands until the copy's state changes, as it does when updates arrive again.
     let earlier = volume.report.as_ref().filter(|it| volume.failover.is_some() || it.freshness == freshness);
-    Report { freshness, verdict: earlier.and_then(|report| report.verdict.clone()) }
+    let has_old_image = holding.image_generation.is_some_and(|generation| generation < volume.generation());
+    Report { freshness, has_old_image, verdict: earlier.and_then(|report| report.verdict.clone()) }
 }
 
 /// Returns true if the copy with this record is the one to which the volume has been switched.
@@ -181,6 +236,8 @@ pub fn may_activate(volume: &Volume, node: &str, record: &Record) -> bool {
 }
 
 /// Returns true if a copy that no volume asks for may be erased. One that a volume may have been switched to can be the only one.
+/// One that is ahead loses its pair only by a person's choice.
 pub fn may_erase(holding: &Holding) -> bool {
-    holding.image_generation.is_some() || holding.record.as_ref().is_none_or(|it| it.handover.or(it.seal).is_none())
+    holding.image_generation.is_some()
+        || holding.record.as_ref().is_none_or(|it| it.is_ahead || it.handover.or(it.seal).is_none())
 }

@@ -1,6 +1,8 @@
 //! The decisions of the agent that has a volume, or has had it.
 
-use crate::state::{SetAside, Volume, common_pair};
+use crate::standby::SetAside;
+use crate::table::{Activity, Phase, State};
+use crate::volume::{Volume, common_pair};
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Duty {
@@ -14,7 +16,7 @@ pub enum Duty {
 /// Returns what `node` does for the group's standby, if anything.
 pub fn duty(group: &[Volume], node: &str) -> Option<Duty> {
     let pair = common_pair(group)?;
-    if !group.iter().all(|member| may_mount(member, node)) {
+    if !group.iter().all(|member| is_primary(member, node)) {
         return None;
     }
     // The scheduler writes all requests before the first target.
@@ -28,9 +30,17 @@ pub fn duty(group: &[Volume], node: &str) -> Option<Duty> {
     })
 }
 
-/// Returns true if `node` may give the volume to a pod. The volume must have been read from the API server after the pod was bound.
-pub fn may_mount(volume: &Volume, node: &str) -> bool {
+/// Returns true if `node` has the role, and is not about to lose it.
+fn is_primary(volume: &Volume, node: &str) -> bool {
     volume.node == node && volume.failover.is_none() && volume.moves.left_for().is_none()
+}
+
+/// Fails if the volume's own node may not give it to a pod. The volume must have been read from the API server after the pod was bound.
+///
+/// A move waits for the pods that were scheduled before it, and whether the copy is lost the node sees for itself.
+pub fn may_mount(volume: &Volume) -> Result<(), State> {
+    let is_excepted = |state: &State| matches!(state, State::Lost | State::Busy(Activity::Move, Phase::StopPods));
+    volume.states().find(|state| state.holds_pods() && !is_excepted(state)).map_or(Ok(()), Err)
 }
 
 /// Returns true if the node's image, which it got with `image_generation`, is the one that the order means. `is_primary` is what the

@@ -1,4 +1,4 @@
-//! How a local volume moves to another node. Internal.
+//! How a local volume moves to another node.
 //!
 //! The state is in annotations of the PersistentVolume, and each step is a conditional write to that one object:
 //!
@@ -12,21 +12,23 @@
 //! volume's name until step 5, so two copies are never in use. The renamed directory stays behind, emptied. By its name the agent reports
 //! `Left` again if the objects are restored from before the move.
 
-use std::collections::BTreeMap;
-
+use keelson_objects::meta;
+use keelson_objects::storage::{PROVISIONED_BY, directories};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::sized::parse;
-use super::{PROVISIONED_BY, directories};
-use crate::meta;
+use crate::reader::Reader;
+use crate::table::Phase;
 
-/// Asks for a move. Its value is a node's name, [`ANY_NODE`] or [`FOR_DRAIN`]. Removing it cancels the move.
+/// Asks for a move. Its value is a node's name, [`ANY_NODE`], [`FOR_DRAIN`] or [`TO_STANDBY`]. Removing it cancels the move.
 pub const REQUEST: &str = "keelson.dev/move-to";
 pub const ANY_NODE: &str = "*";
 /// Asks for any node, for as long as the present one is cordoned. The drain evicts the pods itself: `kubectl drain` evicts by name,
 /// and would hit a StatefulSet's new pod too.
 pub const FOR_DRAIN: &str = "*drain";
+/// Asks for the standby, if all of the volume's pods would start there and no other volume has to follow. A node that is about to
+/// stop may ask for this itself.
+pub const TO_STANDBY: &str = "*standby";
 pub const MOVE: &str = "keelson.dev/move";
 pub const REPORT: &str = "keelson.dev/move-report";
 pub const FAILURE: &str = "keelson.dev/move-failure";
@@ -48,7 +50,7 @@ pub struct Move {
     pub stopping_since: Option<i64>,
 }
 
-/// What the source's agent reports. It is the only part of the state that a node may write.
+/// What the source's agent reports.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Report {
@@ -95,7 +97,7 @@ pub struct Arrival {
     pub at: i64,
 }
 
-/// All that a volume's annotations say about moves. One that cannot be parsed counts as absent.
+/// All that a volume's annotations say about moves.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct State {
     pub request: Option<String>,
@@ -106,27 +108,29 @@ pub struct State {
 }
 
 impl State {
-    pub fn of(annotations: &Option<BTreeMap<String, String>>) -> State {
-        State::read(|key| annotations.as_ref()?.get(key).map(String::as_str))
-    }
-
-    pub fn of_value(volume: &Value) -> State {
-        State::read(|key| meta::annotation(volume, key))
-    }
-
-    fn read<'a>(annotation: impl Fn(&str) -> Option<&'a str>) -> State {
+    pub(crate) fn read(reader: &mut Reader<'_>) -> State {
         State {
-            request: annotation(REQUEST).map(str::to_owned),
-            current: parse(annotation(MOVE)),
-            report: parse(annotation(REPORT)),
-            failure: parse(annotation(FAILURE)),
-            arrival: parse(annotation(ARRIVAL)),
+            request: reader.text(REQUEST),
+            current: reader.json(MOVE),
+            report: reader.json(REPORT),
+            failure: reader.json(FAILURE),
+            arrival: reader.json(ARRIVAL),
+        }
+    }
+
+    /// Returns `None` unless a move is requested or under way.
+    pub fn phase(&self) -> Option<Phase> {
+        match &self.current {
+            _ if self.left_for().is_some() => Some(Phase::Commit),
+            Some(Move { stopping_since: Some(_), .. }) => Some(Phase::StopPods),
+            Some(_) => Some(Phase::Prepare),
+            None => self.request.as_ref().map(|_| Phase::Requested),
         }
     }
 
     /// Returns the node that the request names, if it names one.
     pub fn requested_node(&self) -> Option<&str> {
-        self.request.as_deref().filter(|request| ![ANY_NODE, FOR_DRAIN].contains(request))
+        self.request.as_deref().filter(|request| ![ANY_NODE, FOR_DRAIN, TO_STANDBY].contains(request))
     }
 
     /// Returns the generation of the valid copy, which is 0 for a volume that has never moved.
@@ -152,7 +156,7 @@ impl State {
 
     /// Returns true while no new pod should get the volume.
     pub fn holds_pods(&self) -> bool {
-        self.left_for().is_some() || self.current.as_ref().is_some_and(|current| current.stopping_since.is_some())
+        matches!(self.phase(), Some(Phase::StopPods | Phase::Commit))
     }
 
     /// Returns true if the move waits only for the volume's pods to end.
@@ -173,16 +177,6 @@ impl State {
             Some(Stage::Retrying(why) | Stage::Failed(why)) => format!("the copy to {to} has failed: {why}"),
         }
     }
-}
-
-/// Returns a merge patch of a volume at this resourceVersion that sets the annotations. An object becomes JSON text, and null removes.
-pub fn patch(resource_version: Option<&str>, mut annotations: Value) -> Value {
-    for value in annotations.as_object_mut().into_iter().flat_map(|all| all.values_mut()) {
-        if value.is_object() {
-            *value = value.to_string().into();
-        }
-    }
-    json!({"metadata": {"resourceVersion": resource_version, "annotations": annotations}})
 }
 
 /// Returns the annotations that end a move, with its failure if it has one.

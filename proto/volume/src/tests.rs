@@ -2,10 +2,13 @@
 
 use std::time::Duration;
 
-use keelson_objects::storage::moves::Arrival;
+use serde_json::json;
 
-use crate::controller::{Health, Situation, Step, mark, next_step};
+use crate::failover::{Health, Obstacle, Situation, Step, mark, next_step};
+use crate::image::{Action, Fault, Operation};
+use crate::moves::Arrival;
 use crate::replica::{self, Grant, Holding, Proof};
+use crate::standby::*;
 use crate::*;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -21,23 +24,14 @@ impl World {
     /// The primary `a` is fenced, and the copies on `b` are 30 seconds old.
     fn new() -> World {
         let pair = Pair { id: "p".into(), node: "b".into(), members: vec!["data".into(), "log".into()] };
-        let report = Some(Report { freshness: Freshness::Current, verdict: None });
+        let report = Some(Report { freshness: Freshness::Current, verdict: None, has_old_image: false });
         let volume = Volume { node: "a".into(), pair: Some(pair.clone()), report, ..Volume::default() };
         let group = Vec::from_iter(pair.members.into_iter().map(|name| Volume { name, ..volume.clone() }));
         let grants = replica::authorize(&group, "a", "b", "p").unwrap();
         let proof = Some(Proof { generation: 0, at: Duration::ZERO, time: 0 });
-        let holding = Holding { record: Some(grants[0].record(7, 0, None)), proof, image_generation: None };
+        let holding = Holding { record: Some(grants[0].record(None, 7, 0, None)), proof, image_generation: None };
         let (primary, max_loss) = (Health::Fenced, Some(60 * SECOND));
-        let situation = Situation {
-            group,
-            primary,
-            is_in_use: false,
-            is_fresh: true,
-            max_loss,
-            is_tied: false,
-            is_standby_cordoned: false,
-            now: 0,
-        };
+        let situation = Situation { group, primary, is_fresh: true, max_loss, ..Situation::default() };
         World { situation, grants, holdings: vec![holding; 2], now: 30 * SECOND }
     }
 
@@ -52,6 +46,7 @@ impl World {
                 group[member] = group[member].switched(&to, Arrival { generation, at: 0 });
             }
             Step::SetAside(_) => group[index].superseded = None,
+            Step::StopPods => self.situation.is_in_use = false,
             Step::Nothing | Step::Explain(_) | Step::ReadFresh => {}
         }
         let Some(failover) = replica::awaited(&group[0]) else { return };
@@ -77,8 +72,8 @@ fn a_failover_seals_the_copies_against_the_old_primary_and_makes_that_the_standb
     let (volume, holding) = (&world.situation.group[1], &world.holdings[1]);
     assert_eq!(volume.standby(), Some("a"));
     assert!(replica::may_activate(volume, "b", holding.record.as_ref().unwrap()));
-    assert!(replica::accepts(&world.grants[1], holding).is_err() && !replica::may_erase(holding));
-    assert!(!primary::may_mount(volume, "a"));
+    assert!(replica::accepts(&world.grants[1], None, holding).is_err() && !replica::may_erase(holding));
+    assert_eq!(primary::duty(&world.situation.group, "a"), None);
 }
 
 #[test]
@@ -92,8 +87,8 @@ fn what_forbids_an_automatic_failover_and_what_a_manual_one() {
         assert_eq!(world.settle(), after_command);
     };
     check(|it| it.situation.max_loss = None, "b");
-    check(|it| it.situation.primary = Health::Down, "b");
-    check(|it| it.situation.is_tied = true, "b");
+    check(|it| it.situation.primary = Health::NotReady, "b");
+    check(|it| it.situation.group[0].unplaced = Some("no room".into()), "b");
     check(|it| it.situation.is_standby_cordoned = true, "b");
     check(|it| it.now = 55 * SECOND, "b");
     check(|it| it.holdings[1].proof = None, "b");
@@ -114,7 +109,7 @@ fn a_primary_that_returns_before_the_commit_keeps_the_group_and_updates_it_again
         world.situation.primary = Health::Healthy;
         assert_eq!(world.settle(), if steps < 4 { "a" } else { "b" });
         let grants = replica::authorize(&world.situation.group, "a", "b", "p");
-        assert_eq!(grants.is_some_and(|it| replica::accepts(&it[1], &world.holdings[1]).is_ok()), steps < 4);
+        assert_eq!(grants.is_some_and(|it| replica::accepts(&it[1], None, &world.holdings[1]).is_ok()), steps < 4);
     }
 }
 
@@ -135,4 +130,83 @@ fn a_wrong_value_allows_no_loss() {
     {
         assert!(max_data_loss(Some(request), Some(limit)).is_err(), "{request} {limit}");
     }
+}
+
+#[test]
+fn a_failed_disk_fails_over_from_a_live_node_and_a_pending_rollback_does_not_follow() {
+    let mut world = World::new();
+    (world.situation.primary, world.situation.is_in_use) = (Health::Healthy, true);
+    let log = &mut world.situation.group[1].image;
+    log.report.fault = Some((Fault::DiskFailed, 0));
+    log.operation = Some(Operation { id: "1".into(), action: Action::RollBack { snapshot: "s".into() } });
+    assert_eq!(world.settle(), "b");
+    let log = &world.situation.group[1];
+    assert_eq!(log.fault(), None);
+    assert!(log.image.outcome().is_some_and(|outcome| outcome.failure.is_some()));
+}
+
+#[test]
+fn a_silent_node_without_a_pod_needs_no_fence_and_the_time_without_one_is_not_lost() {
+    for (unused_seconds, node) in [(0, "a"), (540, "a"), (590, "b")] {
+        let mut world = World::new();
+        (world.situation.primary, world.now) = (Health::Silent, 600 * SECOND);
+        world.situation.unused_for = unused_seconds * SECOND;
+        assert_eq!(world.settle(), node);
+    }
+}
+
+#[test]
+fn a_group_is_protected_only_if_its_failover_would_work() {
+    let check = |change: fn(&mut Situation)| {
+        let mut situation = Situation { primary: Health::Healthy, is_in_use: true, ..World::new().situation };
+        change(&mut situation);
+        situation.protection().err()
+    };
+    assert_eq!(check(|_| {}), None);
+    assert_eq!(check(|it| it.max_loss = None), Some(Obstacle::NoLimit));
+    assert_eq!(check(|it| it.max_loss = Some(SECOND)), Some(Obstacle::LimitTooLow));
+    assert_eq!(check(|it| it.standby = Health::Silent), Some(Obstacle::StandbyDown));
+    assert_eq!(check(|it| it.group[1].report = None), Some(Obstacle::NoCopy));
+    assert_eq!(check(|it| it.has_unfenced_pod = true), Some(Obstacle::UnfencedPod));
+    assert_eq!(check(|it| it.is_needed_for_quorum = true), Some(Obstacle::NoQuorum));
+}
+
+#[test]
+fn what_cannot_be_read_holds_pods_and_lets_only_its_correction_begin() {
+    let with = |annotations| Volume::of_value(&json!({"metadata": {"annotations": annotations}}));
+    let target = r#"{"id":"1","to":"b"}"#;
+    for key in [moves::REPORT, moves::ARRIVAL, image::OPERATION, image::GROW_TO, PAIR, FAILOVER] {
+        let volume = with(json!({key: "{}"}));
+        assert_eq!(volume.hold(), Some(State::Unreadable(key)));
+        assert_eq!(volume.may_become(&with(json!({key: "{}", moves::MOVE: target}))), Err(State::Unreadable(key)));
+    }
+    assert_eq!(with(json!({moves::MOVE: "?"})).may_become(&with(json!({moves::MOVE: target}))), Ok(()));
+}
+
+#[test]
+fn the_manual_has_the_table_as_it_is() {
+    use Activity::*;
+    let busy = [
+        (Populate, Phase::Prepare),
+        (Grow, Phase::Prepare),
+        (Move, Phase::Requested),
+        (Move, Phase::Prepare),
+        (Move, Phase::StopPods),
+        (Move, Phase::Commit),
+        (RollBack, Phase::StopPods),
+        (Convert, Phase::StopPods),
+        (FailOver, Phase::StopPods),
+        (FailOver, Phase::CleanUp),
+        (Restore, Phase::Prepare),
+    ];
+    let busy = busy.map(|(activity, phase)| (format!("{activity:?}: {phase:?}"), State::Busy(activity, phase)));
+    let others = [("Behind", State::Behind), ("Lost", State::Lost), ("Unreadable", State::Unreadable(""))];
+    let mut table = String::new();
+    for (name, state) in busy.into_iter().chain(others.map(|(name, state)| (name.to_owned(), state))) {
+        let allowed = [Grow, Snapshot, Clone, Pair, Unpair, Move, RollBack, Convert, FailOver, Restore]
+            .map(|it| state.allows(it));
+        let cells = [!state.holds_pods()].into_iter().chain(allowed).map(|it| if it { " yes |" } else { " |" });
+        table += &format!("| {name} |{}\n", String::from_iter(cells));
+    }
+    assert!(include_str!("../../../docs/internals/volumes.md").contains(&table), "{table}");
 }

@@ -1,0 +1,143 @@
+//! Hands the machine's volumes over to their standbys before it stops. That is a move, and so loses no write.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
+use keelson_cli::{Error, Result, in_time, output, say};
+use keelson_client::local_volumes::{annotate, state_of};
+use keelson_client::{Client, DeleteOptions, ListOptions};
+use keelson_objects::storage::directories::NODE;
+use keelson_objects::storage::sized;
+use keelson_supervisor::cluster::{Cluster, Layout};
+use keelson_supervisor::processes::{Presence, Record};
+use keelson_supervisor::{api, plan};
+use keelson_volume::moves::{REQUEST, TO_STANDBY};
+use keelson_volume::standby::Freshness;
+use serde_json::json;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use crate::volume::claims::UNFINISHED;
+use crate::volume::moves::{Moves, bound_claim, claims_of};
+
+const POLL: Duration = Duration::from_millis(200);
+/// The other machines may have stopped already.
+const API_TIMEOUT: Duration = Duration::from_secs(5);
+/// A handover may take this long before its pods' grace period, and again after it.
+const STEP_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The machine stops whatever fails here. `grace` limits each pod's grace period, in seconds.
+pub async fn to_standbys(layout: &Layout, cluster: &Cluster, grace: u32) {
+    for node in cluster.node_names() {
+        let has_images = layout.state().join("nodes").join(&node).join("agent/volumes").join(sized::DIRECTORY).exists();
+        let has_agent = !matches!(Record::find(layout, &plan::agent_process(&node)), Presence::Gone);
+        if has_images
+            && has_agent
+            && let Err(error) = of_node(layout, cluster, &node, grace).await
+        {
+            output::warn(format_args!("Warning: any volume that has a standby may stay on this machine: {error}"));
+        }
+    }
+}
+
+async fn of_node(layout: &Layout, cluster: &Cluster, node: &str, grace: u32) -> Result<()> {
+    let (client, own) = (api::client(layout)?, cluster.node_names());
+    let mut volumes = paired_volumes(&client, node).await?;
+    volumes.retain(|volume| {
+        let volume = state_of(volume);
+        volume.freshness() != Freshness::Missing && !own.iter().any(|own| volume.standby() == Some(own))
+    });
+    if volumes.is_empty() {
+        return Ok(());
+    }
+    say!("Handing volumes over to their standbys.");
+    let mut moves = Moves::new(&client, node);
+    for volume in &volumes {
+        moves.request(volume, TO_STANDBY).await?;
+    }
+    if let Err(error) = follow(&client, &mut moves, grace).await {
+        // The move would otherwise stop the pods once more after the next start.
+        for volume in paired_volumes(&client, node).await? {
+            if state_of(&volume).moves.request.as_deref() == Some(TO_STANDBY) {
+                in_time("cancel a move", API_TIMEOUT, annotate(&client, &volume, json!({REQUEST: null}))).await?;
+            }
+        }
+        return Err(error);
+    }
+    if cluster.is_server() {
+        let claims = volumes.iter().filter_map(bound_claim);
+        await_successors(
+            &client,
+            claims.filter(|claim| moves.failed.iter().all(|(failed, _)| failed != claim)).collect(),
+        )
+        .await;
+    }
+    moves.check()
+}
+
+async fn paired_volumes(client: &Client, node: &str) -> Result<Vec<PersistentVolume>> {
+    let own = ListOptions::labels(format!("{NODE}={node}"));
+    let mut volumes = in_time("list the volumes", API_TIMEOUT, client.all().list(&own)).await?.items;
+    volumes.retain(|volume| state_of(volume).pair.is_some());
+    Ok(volumes)
+}
+
+async fn follow(client: &Client, moves: &mut Moves<'_>, grace: u32) -> Result<()> {
+    let (mut deadline, mut grace_ends) = (Instant::now() + STEP_TIMEOUT, None);
+    while !moves.is_done() {
+        let round = async {
+            sleep(POLL).await;
+            moves.poll().await?;
+            end_pods(client, moves, grace).await
+        };
+        let Ok(ending) = timeout_at(deadline, round).await else {
+            return Err(Error::new("it takes too long").listing(Vec::from_iter(moves.unfinished())));
+        };
+        if let Ok(Some(longest)) = ending {
+            let (began, known) = grace_ends.get_or_insert((Instant::now(), longest));
+            *known = longest.max(*known);
+            deadline = Instant::now().min(*began + *known) + STEP_TIMEOUT;
+        }
+    }
+    Ok(())
+}
+
+/// Deletes the pods that the moves wait for, since no PodDisruptionBudget keeps a machine running. Returns their longest grace period.
+async fn end_pods(client: &Client, moves: &Moves<'_>, grace: u32) -> Result<Option<Duration>> {
+    let mut longest = None;
+    let unfinished = format!("spec.nodeName={},{UNFINISHED}", moves.node);
+    for pod in pods(client, &unfinished).await?.iter().filter(|pod| moves.await_pods(&claims_of(pod))) {
+        let own = pod.spec.as_ref().and_then(|spec| spec.termination_grace_period_seconds);
+        let (seconds, metadata) = (own.unwrap_or(i64::MAX).min(grace.into()), &pod.metadata);
+        if metadata.deletion_grace_period_seconds.is_none_or(|present| present > seconds) {
+            let [namespace, name, uid] =
+                [&metadata.namespace, &metadata.name, &metadata.uid].map(|it| it.as_deref().unwrap_or_default());
+            let how = DeleteOptions::of_uid(uid).grace_period_seconds(seconds);
+            in_time("delete a pod", API_TIMEOUT, client.namespaced::<Pod>(namespace).delete(name, &how)).await?;
+        }
+        longest = longest.max(Some(Duration::from_secs(seconds.unsigned_abs())));
+    }
+    Ok(longest)
+}
+
+/// Keeps this server up for a while, since the pods with these claims may need its controllers to get Ready.
+async fn await_successors(client: &Client, claims: Vec<String>) {
+    let is_starting = |pod: &Pod| {
+        let mut conditions = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
+        claims_of(pod).iter().any(|claim| claims.contains(claim))
+            && !conditions.any(|it| it.type_ == "Ready" && it.status == "True")
+    };
+    let deadline = Instant::now() + STEP_TIMEOUT;
+    for namespace in BTreeSet::from_iter(claims.iter().filter_map(|claim| claim.split('/').next())) {
+        let unfinished = format!("metadata.namespace={namespace},{UNFINISHED}");
+        while Instant::now() < deadline
+            && pods(client, &unfinished).await.is_ok_and(|pods| pods.iter().any(is_starting))
+        {
+            sleep(POLL).await;
+        }
+    }
+}
+
+async fn pods(client: &Client, fields: &str) -> Result<Vec<Pod>> {
+    Ok(in_time("list the pods", API_TIMEOUT, client.all().list(&ListOptions::fields(fields))).await?.items)
+}

@@ -1,0 +1,54 @@
+//! What a primary keeps beside its image, so that its standby can tell whether that has gone back in time.
+
+use std::fs::File;
+use std::io;
+
+use keelson_volume::replica::Version;
+use xattr::FileExt as _;
+
+use crate::sized::{GENERATION, Images, Slot, pool};
+
+/// The attribute that has the version of the last update. It is on the image's directory, and so outlasts a rollback.
+const VERSION: &str = "user.keelson.version";
+
+fn read<T: Default + serde::de::DeserializeOwned>(file: &File, attribute: &str) -> io::Result<T> {
+    Ok(file.get_xattr(attribute)?.and_then(|text| serde_json::from_slice(&text).ok()).unwrap_or_default())
+}
+
+pub fn generation_of(image: &File) -> io::Result<u64> {
+    read(image, GENERATION)
+}
+
+/// Keeps a volume's version as it is, until the file is dropped. A move to a third node takes the version along, and a later
+/// update would make that copy seem older than the standby.
+pub fn pin_version(images: &Images, name: &str) -> io::Result<File> {
+    let missing = || io::Error::other(format!("{name} has no image on its node"));
+    let (image, _) = images.find(&Slot::Volume(name.to_owned()))?.ok_or_else(missing)?;
+    image.lock()?;
+    // The earlier holder may have given the volume up.
+    if images.has_volume(name)? { Ok(image) } else { Err(missing()) }
+}
+
+/// The stored version of one volume.
+pub struct Stamp<'a> {
+    images: &'a Images,
+    name: String,
+    /// It stays open, so that a restored copy which takes its name never gets a version.
+    directory: File,
+    pub version: Version,
+}
+
+impl<'a> Stamp<'a> {
+    pub fn open(images: &'a Images, name: &str, image_generation: u64) -> io::Result<Stamp<'a>> {
+        let directory = File::open(images.directory(&Slot::Volume(name.to_owned()))?.ok_or(io::ErrorKind::NotFound)?)?;
+        let version = Version::first_of(image_generation).max(read(&directory, VERSION)?);
+        Ok(Stamp { images, name: name.to_owned(), directory, version })
+    }
+
+    /// Makes [`Stamp::version`] durable. It waits while that is pinned, and fails if the volume has left.
+    pub fn store(&self) -> io::Result<()> {
+        let _pin = pin_version(self.images, &self.name)?;
+        self.directory.set_xattr(VERSION, &serde_json::to_vec(&self.version)?)?;
+        pool::sync(&self.directory)
+    }
+}

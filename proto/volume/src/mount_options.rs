@@ -1,0 +1,38 @@
+//! The `mountOptions` that a sized volume takes. They belong to a mount, and so mean the same with every kernel that it may move to.
+
+use keelson_objects::storage::sized::Mode;
+
+/// Each has its flag of mount(2), which is the same on all architectures, or 0 if it only states a default.
+const OPTIONS: [(&str, u32); 12] = [
+    ("nosuid", 1 << 1),
+    ("nodev", 1 << 2),
+    ("noexec", 1 << 3),
+    ("noatime", 1 << 10),
+    ("nodiratime", 1 << 11),
+    ("relatime", 1 << 21),
+    ("strictatime", 1 << 24),
+    ("defaults", 0),
+    ("rw", 0),
+    ("suid", 0),
+    ("dev", 0),
+    ("exec", 0),
+];
+
+/// Returns the flags for these options, and the options that have no effect. `image` is `None` for a directory.
+pub fn parse(options: &[String], image: Option<Mode>) -> (u32, Vec<&str>) {
+    let (mut flags, mut ignored) = (0, Vec::new());
+    for option in options.iter().flat_map(|list| list.split(',')).map(str::trim) {
+        match OPTIONS.iter().find(|(name, _)| *name == option && image == Some(Mode::Filesystem)) {
+            Some((_, flag)) => flags |= flag,
+            None => ignored.push(option),
+        }
+    }
+    (flags, ignored)
+}
+
+#[test]
+fn only_a_mounted_image_takes_options() {
+    let options = ["noexec, rw,discard", "nosuid"].map(String::from);
+    assert_eq!(parse(&options, Some(Mode::Filesystem)), (0b1010, vec!["discard"]));
+    assert_eq!(parse(&options[1..], None), (0, vec!["nosuid"]));
+}
