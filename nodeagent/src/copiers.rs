@@ -13,6 +13,7 @@ use nodeagent_pods::message::Message;
 use nodeagent_resources::spec;
 use nodeagent_resources::volumes::claimed;
 use nodeagent_volumes::moves::Notice;
+use nodeagent_volumes::sized::Pool;
 use tokio::net::UnixStream;
 use tokio::process::{Child, Command};
 
@@ -33,10 +34,14 @@ pub struct Copier {
 impl Copier {
     /// Runs the agent's own binary with this first argument, for the volumes of this node.
     pub fn start(argument: &str, context: &Context) -> io::Result<Copier> {
-        let pool = context.images().pool;
+        Copier::start_in(argument, &context.images().pool)
+    }
+
+    /// The same for a process that has no [`Context`].
+    pub fn start_in(argument: &str, pool: &Pool) -> io::Result<Copier> {
         let ((peer, output), (control, input)) = (socket_pair()?, socket_pair()?);
         let mut command = Command::new("/proc/self/exe");
-        command.arg0("nodeagent").arg(argument).arg(pool.folder).arg(serde_json::to_string(&pool.reserve)?);
+        command.arg0("nodeagent").arg(argument).arg(&pool.folder).arg(serde_json::to_string(&pool.reserve)?);
         command.stdin(input).stdout(output).kill_on_drop(true);
         // The library writes times in the local zone, and a change of that would make each directory differ from its last backup.
         Ok(Copier { process: command.env("TZ", "UTC0").spawn()?, peer, control })

@@ -244,6 +244,9 @@ pub struct Options {
     /// down, after its agent has stopped.
     #[arg(long, value_name = "SECONDS")]
     pub end_pods: Option<u32>,
+    /// Updates the standbys of the node's volumes once, and exits. `keelson down` calls it when the pods have ended.
+    #[arg(long, hide = true)]
+    pub update_standbys: bool,
     /// Seconds between renewals of the node's Lease.
     #[arg(long, default_value_t = 10)]
     pub node_status_update_frequency: u64,

@@ -34,6 +34,7 @@ macro_rules! options {
                     pause_containers: false,
                     pod_mtu: None,
                     wireguard: false,
+                    update_standbys: false,
                     offline_cache_dir: None,
                     reserved_cpus: None,
                     cpu_manager_policy: "none".to_owned(),

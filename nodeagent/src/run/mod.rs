@@ -12,6 +12,7 @@ pub use error::Error;
 use keelson_client::Client;
 use keelson_client::events::EventRecorder;
 use keelson_client::informer::{Informer, InformerOptions};
+use keelson_process::identity::TlsFiles;
 use keelson_process::{Process, version};
 use loops::Loops;
 use nodeagent_host::machine::pressure::Pressure;
@@ -23,13 +24,17 @@ use nodeagent_pods::probes::tally::Tally;
 use nodeagent_pods::references::References;
 use nodeagent_pods::wireguard::WireGuard;
 use nodeagent_resources::csi::Csi;
+use nodeagent_resources::volumes::directories::Directories;
+use nodeagent_resources::volumes::provision::Provision;
 use nodeagent_resources::volumes::tokens::Tokens;
 use nodeagent_runtime::Runtime;
 use settings::{Budget, runtime_options};
 use tokio::sync::{Semaphore, watch};
 
+use crate::moves::Uplink;
 use crate::node::cni_config;
 use crate::options::Options;
+use crate::standby::last_update;
 
 /// This many sandboxes and containers are created at once, which keeps containerd busy without overloading it.
 const PARALLEL_STARTS: usize = 10;
@@ -38,7 +43,7 @@ const PARALLEL_REPORTS: usize = 16;
 /// How long the agent waits for containerd at its start.
 const RUNTIME_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Runs the agent until the shutdown. With `--end-pods`, it stops the node's pods instead and returns.
+/// Runs the agent until the shutdown. With `--end-pods` or `--update-standbys`, it does only that and returns.
 pub(crate) async fn run(mut options: Options, process: Process) -> Result<(), Error> {
     let abandoned = crate::backups::Abandoned::resume_pods(&options.runtime_dir);
     let registered = process.health.check("node-registered");
@@ -57,6 +62,9 @@ pub(crate) async fn run(mut options: Options, process: Process) -> Result<(), Er
         let runtime = Runtime::connect_on(runtime_options(&options)?, facts.ips[0]).await?;
         let ended = nodeagent_pods::farewell::end_all(&runtime, &client, &facts.root_dir, at_most).await;
         return ended.map_err(|source| Error::Part { part: "the end of the pods", source });
+    }
+    if options.update_standbys {
+        return update_standbys(&options, &budget, &facts, &client).await;
     }
     settings::check_autonomy(&options)?;
     let client = client.with_offline_cache(options.offline_cache_dir.as_deref(), &facts.name, &process.shutdown);
@@ -79,6 +87,18 @@ pub(crate) async fn run(mut options: Options, process: Process) -> Result<(), Er
     let mut context = create_context(&options, facts, &process, client, runtime, pressure.subscribe())?;
     context.cpus = Arc::new(cpus);
     Box::pin(Loops::new(options, budget, context).run(description, registered, pressure, cri_sockets)).await
+}
+
+async fn update_standbys(options: &Options, budget: &Budget, facts: &NodeFacts, client: &Client) -> Result<(), Error> {
+    let provision = Provision::default();
+    if let Some(threshold) = budget.thresholds.disk_available {
+        provision.disk_threshold.get_or_init(|| threshold);
+    }
+    let pool = provision.images(&Directories::new(&facts.root_dir, &facts.name)).pool;
+    let identity = TlsFiles::new(&options.client_ca_file, &options.tls_cert_file, &options.tls_private_key_file);
+    let uplink = Uplink::new(identity, options.volume_move_rate.value().unsigned_abs());
+    let sent = last_update::send_all(client, &facts.name, &pool, &uplink).await;
+    sent.map_err(|source| Error::Part { part: "the last update of the standbys", source })
 }
 
 /// Removes what a crash or a reset of containerd has left behind. Call it before any pod is started.

@@ -2,6 +2,7 @@
 
 mod faults;
 mod incoming;
+pub mod last_update;
 mod outgoing;
 mod reports;
 

@@ -71,7 +71,7 @@ pub async fn run(mover: &Arc<Mover>) {
 
 #[derive(Deserialize)]
 #[serde(untagged)]
-enum FromSender {
+pub(super) enum FromSender {
     Request(Request),
     Notice(Notice),
 }

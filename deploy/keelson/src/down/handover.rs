@@ -8,15 +8,15 @@ use keelson_cli::{Error, Result, in_time, output, say};
 use keelson_client::local_volumes::{annotate, state_of};
 use keelson_client::{Client, DeleteOptions, ListOptions};
 use keelson_objects::storage::directories::NODE;
-use keelson_objects::storage::sized;
 use keelson_supervisor::cluster::{Cluster, Layout};
 use keelson_supervisor::processes::{Presence, Record};
-use keelson_supervisor::{api, plan};
+use keelson_supervisor::{api, daemon, plan};
 use keelson_volume::moves::{REQUEST, TO_STANDBY};
 use keelson_volume::standby::Freshness;
 use serde_json::json;
 use tokio::time::{Instant, sleep, timeout_at};
 
+use crate::host::sized::Directory;
 use crate::volume::claims::UNFINISHED;
 use crate::volume::moves::{Moves, bound_claim, claims_of};
 
@@ -26,40 +26,70 @@ const API_TIMEOUT: Duration = Duration::from_secs(5);
 /// A handover may take this long before its pods' grace period, and again after it.
 const STEP_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The machine stops whatever fails here. `grace` limits each pod's grace period, in seconds.
-pub async fn to_standbys(layout: &Layout, cluster: &Cluster, grace: u32) {
+/// Returns the nodes on which a volume stays that has a standby. The machine stops whatever fails here. `grace` limits each pod's
+/// grace period, in seconds.
+pub async fn to_standbys(layout: &Layout, cluster: &Cluster, grace: u32) -> Vec<String> {
+    let mut with_volumes = Vec::new();
     for node in cluster.node_names() {
-        let has_images = layout.state().join("nodes").join(&node).join("agent/volumes").join(sized::DIRECTORY).exists();
         let has_agent = !matches!(Record::find(layout, &plan::agent_process(&node)), Presence::Gone);
-        if has_images
-            && has_agent
-            && let Err(error) = of_node(layout, cluster, &node, grace).await
-        {
-            output::warn(format_args!("Warning: any volume that has a standby may stay on this machine: {error}"));
+        if !has_agent || !Directory::of(layout, &node).0.exists() {
+            continue;
+        }
+        match find_volumes(layout, cluster, &node).await {
+            Ok((_, volumes)) if volumes.is_empty() => {}
+            Ok((client, volumes)) => {
+                if let Err(error) = hand_over(&client, cluster, &node, &volumes, grace).await {
+                    output::warn(format_args!("Warning: {error}"));
+                    with_volumes.push(node);
+                }
+            }
+            Err(error) => output::warn(format_args!("Warning: any volume that has a standby stays here: {error}")),
+        }
+    }
+    with_volumes
+}
+
+/// Sends the standbys what the pods of these nodes have written up to their end, since the volumes may yet fail over.
+pub async fn send_last_writes(layout: &Layout, cluster: &Cluster, facts: &plan::Facts, nodes: &[String]) {
+    for node in nodes {
+        if daemon::update_standbys(layout, cluster, facts, node).await {
+            say!("The standbys have all writes to the volumes that stay on {node}.");
+        } else {
+            output::warn(format_args!(
+                "Warning: a failover from {node} may lose the last writes; its agent's log says why."
+            ));
         }
     }
 }
 
-async fn of_node(layout: &Layout, cluster: &Cluster, node: &str, grace: u32) -> Result<()> {
+/// Returns the node's volumes of which another machine has a copy.
+async fn find_volumes(layout: &Layout, cluster: &Cluster, node: &str) -> Result<(Client, Vec<PersistentVolume>)> {
     let (client, own) = (api::client(layout)?, cluster.node_names());
     let mut volumes = paired_volumes(&client, node).await?;
     volumes.retain(|volume| {
         let volume = state_of(volume);
         volume.freshness() != Freshness::Missing && !own.iter().any(|own| volume.standby() == Some(own))
     });
-    if volumes.is_empty() {
-        return Ok(());
-    }
+    Ok((client, volumes))
+}
+
+async fn hand_over(
+    client: &Client,
+    cluster: &Cluster,
+    node: &str,
+    volumes: &[PersistentVolume],
+    grace: u32,
+) -> Result<()> {
     say!("Handing volumes over to their standbys.");
-    let mut moves = Moves::new(&client, node);
-    for volume in &volumes {
+    let mut moves = Moves::new(client, node);
+    for volume in volumes {
         moves.request(volume, TO_STANDBY).await?;
     }
-    if let Err(error) = follow(&client, &mut moves, grace).await {
+    if let Err(error) = follow(client, &mut moves, grace).await {
         // The move would otherwise stop the pods once more after the next start.
-        for volume in paired_volumes(&client, node).await? {
+        for volume in paired_volumes(client, node).await? {
             if state_of(&volume).moves.request.as_deref() == Some(TO_STANDBY) {
-                in_time("cancel a move", API_TIMEOUT, annotate(&client, &volume, json!({REQUEST: null}))).await?;
+                in_time("cancel a move", API_TIMEOUT, annotate(client, &volume, json!({REQUEST: null}))).await?;
             }
         }
         return Err(error);
@@ -67,7 +97,7 @@ async fn of_node(layout: &Layout, cluster: &Cluster, node: &str, grace: u32) -> 
     if cluster.is_server() {
         let claims = volumes.iter().filter_map(bound_claim);
         await_successors(
-            &client,
+            client,
             claims.filter(|claim| moves.failed.iter().all(|(failed, _)| failed != claim)).collect(),
         )
         .await;
@@ -91,7 +121,7 @@ async fn follow(client: &Client, moves: &mut Moves<'_>, grace: u32) -> Result<()
             end_pods(client, moves, grace).await
         };
         let Ok(ending) = timeout_at(deadline, round).await else {
-            return Err(Error::new("it takes too long").listing(Vec::from_iter(moves.unfinished())));
+            return Err(Error::new("the handover takes too long").listing(Vec::from_iter(moves.unfinished())));
         };
         if let Ok(Some(longest)) = ending {
             let (began, known) = grace_ends.get_or_insert((Instant::now(), longest));

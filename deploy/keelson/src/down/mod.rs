@@ -62,12 +62,11 @@ pub async fn down(layout: &Layout, options: &Options) -> Result<()> {
         volumes::confirm_purge(layout, &cluster, &unmounted, options.yes).await?;
     }
     unit::cancel_start(layout)?;
-    if grace > 0 {
-        handover::to_standbys(layout, &cluster, grace).await;
-    }
+    let with_volumes = if grace > 0 { handover::to_standbys(layout, &cluster, grace).await } else { Vec::new() };
     let mut progress = Progress::new(if purge { 5 } else { 3 });
     let facts = machine::facts();
     progress.step("Stopping the containers", stop_containers(layout, &cluster, &facts, grace)).await?;
+    handover::send_last_writes(layout, &cluster, &facts, &with_volumes).await;
     progress.step("Stopping the processes", daemon::stop(layout, &cluster, &facts)).await?;
     progress.step("Unmounting the pods' volumes", unmount::all(layout, &cluster)).await?;
     daemon::check_no_container_is_left(&cluster).await?;

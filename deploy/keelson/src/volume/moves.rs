@@ -140,7 +140,7 @@ impl<'a> Moves<'a> {
         if self.failed.is_empty() {
             return Ok(());
         }
-        let lines = Vec::from_iter(self.failed.iter().map(|(title, failure)| format!("{title}: {}", failure.message)));
+        let lines = Vec::from_iter(self.failed.iter().map(|(title, failure)| format!("{title}: {}.", failure.message)));
         Err(Error::new(format!("these volumes stay on {}", self.node)).listing(lines))
     }
 }

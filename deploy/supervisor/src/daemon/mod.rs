@@ -33,7 +33,7 @@ use crate::store::room;
 use crate::{files, fleet, incarnation, machine, manifests, runtime};
 
 pub use boot::boot;
-pub use stopping::{SHORT_GRACE, check_no_container_is_left, end_containers, stop, stop_agents};
+pub use stopping::{SHORT_GRACE, check_no_container_is_left, end_containers, stop, stop_agents, update_standbys};
 
 /// As in the systemd unit.
 const OPEN_FILES: u64 = 1 << 20;

@@ -12,6 +12,8 @@ use crate::{files, runtime};
 
 /// Seconds that pods get whose data is about to be removed, and containers that no agent could end.
 pub const SHORT_GRACE: u32 = 10;
+/// After about this time the node counts as dead, and a failover may begin.
+const LAST_UPDATE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// No agent may run.
 pub async fn end_containers(layout: &Layout, cluster: &Cluster, facts: &plan::Facts, grace: u32) {
@@ -30,18 +32,31 @@ pub async fn end_containers(layout: &Layout, cluster: &Cluster, facts: &plan::Fa
 
 /// The agent's binary knows of hooks, stop signals and sidecars. What it cannot end gets plain signals afterwards.
 async fn end_pods(layout: &Layout, agent: &plan::ProcessSpec, grace: u32) {
-    let mut ending = agent.clone();
-    ending.arguments.push(format!("--end-pods={grace}"));
     // Critical pods have their turn after the others.
     let limit = Duration::from_secs(2 * u64::from(grace) + 30);
-    match processes::Child::start(layout, &ending, 0, None) {
-        Ok(child) => {
-            if tokio::time::timeout(limit, child.ended()).await.is_err() {
-                child.stop(Duration::ZERO).await;
-            }
-        }
-        Err(error) => output::warn(format_args!("Pods end without their hooks: {error}")),
+    if let Err(error) = run_once(layout, agent, format!("--end-pods={grace}"), limit).await {
+        output::warn(format_args!("Pods end without their hooks: {error}"));
     }
+}
+
+/// Returns true if the standbys of the node's volumes have all of their writes. Neither its agent nor a pod may run.
+#[doc(hidden)]
+pub async fn update_standbys(layout: &Layout, cluster: &Cluster, facts: &plan::Facts, node: &str) -> bool {
+    let processes = plan::processes(cluster, layout, facts);
+    let Some(agent) = processes.iter().find(|process| process.name == plan::agent_process(node)) else { return false };
+    run_once(layout, agent, "--update-standbys".to_owned(), LAST_UPDATE_TIMEOUT).await.unwrap_or(false)
+}
+
+/// Runs an agent with a flag that makes it do one job. Returns true if that has succeeded within the limit.
+async fn run_once(layout: &Layout, agent: &ProcessSpec, flag: String, limit: Duration) -> Result<bool> {
+    let mut job = agent.clone();
+    job.arguments.push(flag);
+    let child = processes::Child::start(layout, &job, 0, None)?;
+    let outcome = tokio::time::timeout(limit, child.succeeds()).await;
+    if outcome.is_err() {
+        child.stop(Duration::ZERO).await;
+    }
+    Ok(outcome == Ok(true))
 }
 
 /// Ends the supervisor without its processes, then the node agents, so that containers can be ended for good.

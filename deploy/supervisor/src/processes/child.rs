@@ -134,12 +134,21 @@ impl Child {
 
     /// Waits for the end; says how it ended where the kernel tells (it does for children).
     pub async fn ended(&self) -> String {
-        let _ = self.descriptor.readable().await;
-        match waitpid(self.pid, Some(WaitPidFlag::WNOHANG)) {
+        match self.wait().await {
             Ok(WaitStatus::Exited(_, code)) => format!("exited with code {code}"),
             Ok(WaitStatus::Signaled(_, signal, _)) => format!("was killed by {signal}"),
             _ => "ended".to_owned(),
         }
+    }
+
+    /// Waits for the end of a child, and returns true if it has exited with code 0.
+    pub(crate) async fn succeeds(&self) -> bool {
+        matches!(self.wait().await, Ok(WaitStatus::Exited(_, 0)))
+    }
+
+    async fn wait(&self) -> nix::Result<WaitStatus> {
+        let _ = self.descriptor.readable().await;
+        waitpid(self.pid, Some(WaitPidFlag::WNOHANG))
     }
 
     /// Asks the process to end, and kills it if it has not done so in time.

@@ -30,7 +30,7 @@ use crate::harness::{
     kept_logs, self_checking,
 };
 
-pub const SCENARIOS: [Scenario<World>; 37] = [
+pub const SCENARIOS: [Scenario<World>; 38] = [
     Scenario::apart("fast-failover", failover::fencing::stops_a_pod_before_it_is_replaced),
     Scenario::apart("fast-failover-paused", failover::fencing::refuses_a_pod_that_outlives_its_lease).slow(),
     Scenario::apart("fast-failover-restarts", failover::fencing::stops_pods_only_without_a_majority).slow(),
@@ -67,6 +67,7 @@ pub const SCENARIOS: [Scenario<World>; 37] = [
     Scenario::apart("standby-lost-nodes", standbys::are_replaced).slow(),
     Scenario::apart("standby-older-disk", standbys::outlast_an_older_disk).slow(),
     Scenario::apart("standby-without-room", standbys::take_over_only_what_they_can_run).slow(),
+    Scenario::apart("standby-last-writes", standbys::get_the_last_writes).slow(),
     Scenario::apart("standby-old-writers", standbys::refuse_an_old_writer).slow(),
 ];
 

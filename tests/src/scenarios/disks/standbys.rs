@@ -133,6 +133,13 @@ impl Cluster {
         Ok(())
     }
 
+    /// The pod notes its count when it is told to end.
+    fn assert_last_write(&self, node: usize) -> Result<()> {
+        let found = self.run_on(node, "grep . /found")?;
+        assert!(found.split_once(' ').is_some_and(|(last, count)| last == count), "{found}");
+        Ok(())
+    }
+
     fn switch_off(&mut self, node: usize) -> Result<()> {
         let (machine, disk) = &mut self.workers[node];
         machine.within(|| disk.cut())?;
@@ -180,8 +187,7 @@ pub fn shorten_drains() -> Result<()> {
     for (words, to) in [("node drain left", RIGHT), ("volume move db", LEFT)] {
         cluster.keelson(words)?;
         cluster.server.kubectl("uncordon left")?;
-        let found = cluster.run_on(to, "grep . /found")?;
-        assert!(found.split_once(' ').is_some_and(|(last, count)| last == count), "{found}");
+        cluster.assert_last_write(to)?;
         assert_eq!(cluster.run_on(to, "cat /data/mark")?, "in-the-snapshot");
         let source = &cluster.workers[1 - to].0;
         source
@@ -379,4 +385,18 @@ pub fn take_over_only_what_they_can_run() -> Result<()> {
     cluster.wait_until_says("why pod/db-0", "keelson volume failover")?;
     cluster.server.kubectl("taint node right closed-")?;
     cluster.assert_one_instant(RIGHT, "on-both-nodes")
+}
+
+/// A cordoned standby takes no volume over, and yet gets all that the pod has written when its machine stops.
+pub fn get_the_last_writes() -> Result<()> {
+    let cluster = Cluster::start()?;
+    cluster.allow_loss("1h")?;
+    cluster.server.kubectl("cordon right")?;
+    let said = cluster.workers[LEFT].0.keelson("down", &[])?;
+    cluster.fence(LEFT)?;
+    cluster.delete_pod()?;
+    cluster.server.kubectl("uncordon right")?;
+    cluster.assert_last_write(RIGHT)?;
+    assert_says(&said, "standbys have all writes");
+    Ok(())
 }
