@@ -11,7 +11,6 @@ use keelson_client::{Client, ListOptions};
 use keelson_copier::frame;
 use keelson_objects::storage::directories::NODE;
 use keelson_process::BoxError;
-use keelson_volume::primary::duty;
 use keelson_volume::{Volume, common_pair};
 use nodeagent_volumes::sized::Pool;
 use nodeagent_volumes::standby::{ARGUMENT, Command, Notice, Role};
@@ -31,9 +30,9 @@ pub async fn send_all(client: &Client, node: &str, pool: &Pool, uplink: &Arc<Upl
     let own = client.all::<PersistentVolume>().list(&ListOptions::labels(format!("{NODE}={node}"))).await?.items;
     let volumes = Vec::from_iter(own.iter().map(state_of));
     let find = |name: &String| volumes.iter().find(|volume| volume.name == *name).cloned();
-    let leaders = volumes.iter().filter(|volume| volume.is_leader());
+    let leaders = volumes.iter().filter(|volume| volume.is_leader() && volume.moves.left_for().is_none());
     let groups = leaders.map(|leader| Vec::from_iter(leader.members().iter().filter_map(find)));
-    let updates = groups.filter(|group| duty(group, node).is_some()).map(async |group| {
+    let updates = groups.map(async |group| {
         for _ in 1..ATTEMPTS {
             let Err(error) = send(client, &group, pool, uplink).await else { return Ok(()) };
             tracing::info!(volume = group[0].name, %error, "cannot update a standby, trying again");
