@@ -179,6 +179,7 @@ impl Runtime {
             tracing::warn!(%error, "cannot prepare the pause image; the next sandbox tries again");
         }
         runtime.recover().await?;
+        keelson_process::spawn_blocking(oci::apparmor::update_default);
         keelson_process::spawn(events::follow(Arc::downgrade(&runtime.inner), stream));
         Ok(runtime)
     }

@@ -4,7 +4,7 @@
 //! reading the root file system's users is the one I/O.
 
 pub mod annotations;
-mod apparmor;
+pub mod apparmor;
 mod capabilities;
 mod devices;
 mod limits;
