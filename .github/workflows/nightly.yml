@@ -19,23 +19,10 @@ jobs:
         include:
           - {name: amd64, runner: ubuntu-24.04}
           - {name: arm64, runner: ubuntu-24.04-arm}
-          - {name: containerd 2, runner: ubuntu-24.04, containerd: 2.1.4}
     steps:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
-      - name: Put containerd ${{ matrix.containerd }} first in the PATH
-        if: matrix.containerd
-        env:
-          GH_TOKEN: ${{ github.token }}
-          VERSION: ${{ matrix.containerd }}
-        run: |
-          cd "$RUNNER_TEMP"
-          archive=containerd-$VERSION-linux-amd64.tar.gz
-          gh release download "v$VERSION" --repo containerd/containerd --pattern "$archive" --pattern "$archive.sha256sum"
-          sha256sum --check "$archive.sha256sum"
-          sudo tar --extract --file "$archive" --directory /usr/local
-          containerd --version | grep -F "v$VERSION"
       - uses: ./.github/actions/test
         with:
           arguments: all

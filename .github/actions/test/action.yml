@@ -19,6 +19,22 @@ runs:
     - name: Make room
       shell: bash
       run: sudo rm -rf /usr/local/lib/android /usr/share/dotnet
+    # A runner has no Debian mirror, from which deploy/test would take these.
+    - name: Download containerd 2 and runc
+      shell: bash
+      env:
+        GH_TOKEN: ${{ github.token }}
+        CONTAINERD: 2.1.9
+        RUNC: 1.3.6
+      run: |
+        mkdir "$RUNNER_TEMP/containerd-2" && cd "$RUNNER_TEMP/containerd-2"
+        architecture=$(dpkg --print-architecture)
+        archive=containerd-$CONTAINERD-linux-$architecture.tar.gz
+        gh release download "v$CONTAINERD" --repo containerd/containerd --pattern "$archive" --pattern "$archive.sha256sum"
+        gh release download "v$RUNC" --repo opencontainers/runc --pattern "runc.$architecture" --pattern runc.sha256sum
+        sha256sum --check --ignore-missing "$archive.sha256sum" runc.sha256sum
+        tar --extract --file "$archive"
+        install "runc.$architecture" bin/runc
     - uses: actions/cache@v4
       with:
         path: |
@@ -33,7 +49,8 @@ runs:
         ARGUMENTS: ${{ inputs.arguments }}
       run: |
         read -ra arguments <<<"$ARGUMENTS"
-        sudo env "HOME=$HOME" "PATH=$PATH" "KEELSON_CI_CACHE=$HOME/keelson-ci" .ci/run "${arguments[@]}"
+        sudo env "HOME=$HOME" "PATH=$PATH" "KEELSON_CI_CACHE=$HOME/keelson-ci" \
+          "CONTAINERD_2=$RUNNER_TEMP/containerd-2/bin" .ci/run "${arguments[@]}"
     - name: Take the files back from root
       if: always()
       shell: bash

@@ -7,6 +7,7 @@ use std::process::{Command, ExitStatus, Stdio};
 use std::time::Instant;
 
 use super::report::{Outcome, Verdict};
+use super::runtime::Runtime;
 use crate::harness::{LOGS_VARIABLE, Result, program};
 
 const OUTPUT: &str = "output.log";
@@ -25,8 +26,9 @@ pub enum Job {
 }
 
 /// The arguments to add are a command. It ends with the thread that starts it, however that ends.
-pub fn sandbox() -> Command {
+pub fn sandbox(runtime: Runtime) -> Command {
     let mut command = Command::new("setpriv");
+    command.env("PATH", runtime.search_path());
     command.args(["--pdeathsig", "KILL", "tests/sandbox"]).stdin(Stdio::null());
     command
 }
@@ -40,11 +42,12 @@ impl Job {
     }
 
     /// Prints each outcome as it comes. The job's folder in `all_logs` stays unless all passed.
-    pub fn run(&self, all_logs: &Path) -> Vec<Outcome> {
-        let logs = all_logs.join(if let [only] = self.names() { only } else { "shared-cluster" });
+    pub fn run(&self, runtime: Runtime, all_logs: &Path) -> Vec<Outcome> {
+        let logs = runtime.logs(all_logs, if let [only] = self.names() { only } else { "shared-cluster" });
         let (start, mut outcomes) = (Instant::now(), Vec::new());
-        let ending = self.execute(&logs, |line| {
+        let ending = self.execute(runtime, &logs, |line| {
             if let Some(outcome) = read_outcome(line, &logs).filter(|it| self.names().contains(&it.name.as_str())) {
+                let outcome = outcome.on(runtime);
                 println!("{outcome}");
                 outcomes.push(outcome);
             }
@@ -59,7 +62,7 @@ impl Job {
                     Some(format!("the run ended ({status}) before {count} of its scenarios had a result"))
                 }
             };
-            let outcome = Outcome::new(name, start.elapsed().as_secs_f32(), cause.as_deref(), &logs);
+            let outcome = Outcome::new(name, start.elapsed().as_secs_f32(), cause.as_deref(), &logs).on(runtime);
             println!("{outcome}");
             outcomes.push(outcome);
         }
@@ -69,10 +72,10 @@ impl Job {
         outcomes
     }
 
-    fn execute(&self, logs: &Path, mut on_line: impl FnMut(&str)) -> Result<ExitStatus> {
+    fn execute(&self, runtime: Runtime, logs: &Path, mut on_line: impl FnMut(&str)) -> Result<ExitStatus> {
         fs::create_dir_all(logs)?;
         let mut log = File::options().create(true).append(true).open(logs.join(OUTPUT))?;
-        let mut command = sandbox();
+        let mut command = sandbox(runtime);
         // The kernel shares the CPUs by session. In one, the clients of all jobs would starve beside their clusters.
         command.args(["setsid", "--wait"]);
         let limit = ["timeout", "--foreground", "--verbose", LIMIT];

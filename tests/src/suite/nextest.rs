@@ -1,7 +1,7 @@
 //! The unit and component tests, which cargo-nextest runs.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use serde::Deserialize;
@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use super::job::sandbox;
 use super::report::Outcome;
+use super::runtime::Runtime;
 use crate::harness::Result;
 
 pub struct Nextest<'a> {
@@ -36,11 +37,11 @@ impl Nextest<'_> {
         Ok(tests)
     }
 
-    pub fn run(&self, filter: &str, logs: &Path) -> Result<Vec<Outcome>> {
+    pub fn run(&self, filter: &str, runtime: Runtime, logs: &Path) -> Result<Vec<Outcome>> {
         let directory = tempfile::tempdir_in(logs)?;
         let (settings, results) = (directory.path().join("nextest.toml"), directory.path().join("junit.xml"));
         fs::write(&settings, format!("profile.default.junit.path = {}\n", json!(results)))?;
-        let status = sandbox()
+        let status = sandbox(runtime)
             .args(["cargo", "nextest", "run", "--offline", filter])
             .arg(format!("--tool-config-file=suite:{}", settings.display()))
             .args(self.cargo)
@@ -51,7 +52,7 @@ impl Nextest<'_> {
         if !status.success() && cases.iter().all(|case| case.failure.is_none()) {
             return Err(format!("nextest failed ({status}), though no test did").into());
         }
-        cases.iter().map(|case| case.outcome(logs)).collect()
+        cases.iter().map(|case| Ok(case.outcome(runtime.logs(logs, &case.name))?.on(runtime))).collect()
     }
 }
 
@@ -91,8 +92,7 @@ struct Failure {
 }
 
 impl Case {
-    fn outcome(&self, all_logs: &Path) -> Result<Outcome> {
-        let logs = all_logs.join(&self.name);
+    fn outcome(&self, logs: PathBuf) -> Result<Outcome> {
         let Some(failure) = &self.failure else { return Ok(Outcome::new(&self.name, self.seconds, None, &logs)) };
         fs::create_dir_all(&logs)?;
         fs::write(logs.join("output.log"), format!("{}\n{}\n", self.stdout, self.stderr))?;

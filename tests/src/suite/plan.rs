@@ -10,6 +10,8 @@ use crate::scenarios::{self, World};
 
 /// More waits than this do not run out by chance.
 const MAX_SECOND_TRIES: usize = 3;
+/// The component tests that run containers.
+const RUNTIME_TESTS: &str = "--filterset=binary_id(nodeagent::agent) & not test(/^(released|ways)::/)";
 
 #[derive(PartialEq)]
 pub enum Selection<'a> {
@@ -44,6 +46,9 @@ pub struct Plan {
     pub chaos: Vec<Job>,
     pub scenarios: Vec<Job>,
     pub long: Vec<Job>,
+    /// The same as `nextest` and `scenarios`, for containerd 2.
+    pub nextest_on_containerd_2: Option<&'static str>,
+    pub scenarios_on_containerd_2: Vec<Job>,
 }
 
 impl Plan {
@@ -79,7 +84,28 @@ impl Plan {
             chaos: chaos.map(|(name, flags)| Job::Chaos { name, flags }).collect(),
             scenarios: jobs(scenarios.iter().filter(|it| is_wanted(it.name, it.is_slow))),
             long,
+            nextest_on_containerd_2: None,
+            scenarios_on_containerd_2: Vec::new(),
         })
+    }
+
+    /// Divides the tests between the machine's containerd and containerd 2. The default has a minute for the latter. `all` runs
+    /// every scenario on it, and repeats only those of the runtime on the machine's.
+    pub fn add_containerd_2(&mut self, selection: &Selection) {
+        let scenarios = scenarios::all();
+        let is_about_containerd = |name: &str| name.contains("containerd");
+        match selection {
+            Selection::Quick | Selection::Named(_) => return,
+            Selection::Default => {
+                let chosen = scenarios.iter().filter(|it| is_about_containerd(it.name) && !it.is_slow);
+                self.scenarios_on_containerd_2 = jobs(chosen);
+            }
+            Selection::All => {
+                let chosen = scenarios.iter().filter(|it| is_about_containerd(it.name) || it.name.starts_with("pods-"));
+                self.scenarios_on_containerd_2 = std::mem::replace(&mut self.scenarios, jobs(chosen));
+            }
+        }
+        self.nextest_on_containerd_2 = Some(RUNTIME_TESTS);
     }
 }
 
@@ -170,6 +196,19 @@ mod tests {
         assert_eq!(count(plan("all")?), scenarios::all().len() + RUNS.len());
         assert!(count(plan("")?) < count(plan("all")?));
         assert_eq!(count(plan("quick")?), 0);
+        Ok(())
+    }
+
+    #[test]
+    fn all_runs_every_scenario_on_containerd_2_and_the_default_keeps_its_own() -> Result<()> {
+        let (mut all, mut default) = (plan("all")?, plan("")?);
+        all.add_containerd_2(&Selection::All);
+        default.add_containerd_2(&Selection::Default);
+        assert_eq!(all.scenarios_on_containerd_2, plan("all")?.scenarios);
+        let on_both = Vec::from_iter(all.scenarios.iter().flat_map(Job::names).copied());
+        assert!(on_both.contains(&"pods-endings") && !on_both.contains(&"tutorial"));
+        assert_eq!(default.scenarios, plan("")?.scenarios);
+        assert!(default.nextest_on_containerd_2.is_some());
         Ok(())
     }
 

@@ -3,6 +3,8 @@
 use std::fmt;
 use std::path::{Path, PathBuf};
 
+use super::runtime::Runtime;
+
 const SLOWEST: usize = 10;
 /// Of a cause, in characters. The logs have all of it.
 const CAUSE_SHOWN: usize = 400;
@@ -20,6 +22,7 @@ pub struct Outcome {
     pub verdict: Verdict,
     /// One line.
     pub cause: String,
+    pub runtime: Runtime,
     seconds: f32,
     logs: PathBuf,
 }
@@ -29,13 +32,25 @@ impl Outcome {
     pub fn new(name: &str, seconds: f32, cause: Option<&str>, logs: &Path) -> Self {
         let verdict = if cause.is_some() { Verdict::Failed } else { Verdict::Passed };
         let cause = cause.unwrap_or_default().split_whitespace().collect::<Vec<_>>().join(" ");
-        Self { name: name.to_owned(), verdict, cause, seconds, logs: logs.to_owned() }
+        Self { name: name.to_owned(), verdict, cause, runtime: Runtime::Own, seconds, logs: logs.to_owned() }
+    }
+
+    pub fn on(self, runtime: Runtime) -> Self {
+        Self { runtime, ..self }
+    }
+
+    /// Returns the arguments with which `deploy/test` runs this test alone.
+    fn words(&self) -> String {
+        match self.runtime {
+            Runtime::Own => self.name.clone(),
+            Runtime::Containerd2 => format!("containerd-2 {}", self.name),
+        }
     }
 }
 
 impl fmt::Display for Outcome {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { name, cause, seconds, logs, .. } = self;
+        let (Self { cause, seconds, logs, .. }, name) = (self, self.words());
         let word = match self.verdict {
             Verdict::Passed => return write!(formatter, "PASS {name} ({seconds:.1} s)"),
             Verdict::Flaky => "FLAKY",
@@ -53,6 +68,8 @@ pub struct Report {
     /// Each with its seconds.
     pub stages: Vec<(String, u64)>,
     pub outcomes: Vec<Outcome>,
+    /// What this run should have tested and could not.
+    pub omissions: Vec<String>,
 }
 
 impl Report {
@@ -71,7 +88,7 @@ impl fmt::Display for Report {
         let mut by_time: Vec<&Outcome> = self.outcomes.iter().collect();
         by_time.sort_by(|one, other| other.seconds.total_cmp(&one.seconds));
         for outcome in by_time.iter().take(SLOWEST) {
-            writeln!(formatter, "{:6.1} s  {}", outcome.seconds, outcome.name)?;
+            writeln!(formatter, "{:6.1} s  {}", outcome.seconds, outcome.words())?;
         }
         writeln!(formatter, "\n== The stages")?;
         let total = ("Total".to_owned(), self.stages.iter().map(|(_, seconds)| seconds).sum());
@@ -84,6 +101,9 @@ impl fmt::Display for Report {
         }
         for outcome in self.those(Verdict::Failed) {
             writeln!(formatter, "{outcome}")?;
+        }
+        for omission in &self.omissions {
+            writeln!(formatter, "NOT RUN: {omission}")?;
         }
         let failed = self.those(Verdict::Failed).count();
         write!(formatter, "{} passed, {failed} failed", self.outcomes.len() - failed)
@@ -104,5 +124,7 @@ mod tests {
         assert!(!report.is_green() && report.to_string().ends_with(&format!("FAIL {readme}1 passed, 1 failed")));
         report.outcomes[0].verdict = Verdict::Flaky;
         assert!(report.is_green() && report.to_string().contains(&format!("FLAKY {readme}")));
+        report.outcomes[0].runtime = Runtime::Containerd2;
+        assert!(report.to_string().contains("alone: sudo deploy/test containerd-2 readme\n"));
     }
 }
