@@ -40,6 +40,9 @@ pub fn if_asked() -> Option<ExitCode> {
 fn run(directory: &Path) -> Result<(), BoxError> {
     let exchange = Exchange::new(directory);
     let Some(orders) = exchange.read::<Orders>()? else { return Ok(()) };
+    // Until its handler is installed, SIGTERM would end the guard with the watchdog armed. `keelson down` repeats the signal.
+    // SAFETY: the call takes two integers, and installs no handler.
+    unsafe { libc::signal(libc::SIGTERM, libc::SIG_IGN) };
     keelson_files::overwrite(orders.settings.cgroup.join("cgroup.procs"), "0")?;
     let lock = File::open(directory)?;
     lock.try_lock().map_err(|_| "another guard runs")?;
@@ -74,7 +77,8 @@ fn run(directory: &Path) -> Result<(), BoxError> {
 
 /// Kills and reports until the guard is to end, and none of its pods has a process.
 fn enforce(state: &Mutex<State>, report: &Mutex<Report>) {
-    let (mut watchdog, mut device) = (report.lock().watchdog, Device::default());
+    let mut watchdog = report.lock().watchdog;
+    let mut device = Device::left_in(watchdog);
     let mut has_rehearsed = false;
     loop {
         // The clock is read first: a pause after that must not make a renewed lease look expired.

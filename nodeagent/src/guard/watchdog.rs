@@ -15,16 +15,31 @@ const MAGIC_CLOSE: &[u8] = b"V";
 nix::ioctl_readwrite!(set_timeout, b'W', 6, libc::c_int);
 
 #[derive(Default)]
-pub struct Device(Option<File>);
+pub struct Device {
+    file: Option<File>,
+    /// An earlier guard was killed with the device armed, and this one has not opened it yet.
+    is_abandoned: bool,
+}
 
 impl Device {
+    /// Takes over the device in the state that an earlier guard has reported.
+    pub(super) fn left_in(state: Watchdog) -> Device {
+        Device { file: None, is_abandoned: matches!(state, Watchdog::Armed(_)) }
+    }
+
     /// Feeds, stops or starves the device. Fails unless pods may count on it.
     pub fn apply(&mut self, state: Watchdog, path: Option<&Path>) -> io::Result<()> {
-        match (state, &mut self.0, path) {
+        match (state, &mut self.file, path) {
             (Watchdog::Starved, ..) => Err(io::Error::other("it is about to reset the machine")),
             (Watchdog::Armed(_), Some(file), _) => file.write_all(b"."),
-            (Watchdog::Armed(_), None, Some(path)) => open(path).map(|file| self.0 = Some(file)),
-            _ => self.0.take().map_or(Ok(()), |mut file| file.write_all(MAGIC_CLOSE)),
+            (Watchdog::Armed(_), None, Some(path)) => {
+                open(path).map(|file| *self = Device { file: Some(file), is_abandoned: false })
+            }
+            (Watchdog::Disarmed, None, Some(path)) if self.is_abandoned => {
+                self.is_abandoned = false;
+                File::options().write(true).open(path)?.write_all(MAGIC_CLOSE)
+            }
+            _ => self.file.take().map_or(Ok(()), |mut file| file.write_all(MAGIC_CLOSE)),
         }
     }
 }
@@ -51,4 +66,24 @@ fn open(path: &Path) -> io::Result<File> {
     }
     file.write_all(MAGIC_CLOSE)?;
     Err(io::Error::other(format!("{} does not take a timeout of {wanted} seconds", path.display())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_device_that_an_earlier_guard_left_armed_is_opened_to_stop_it() -> io::Result<()> {
+        let armed = Watchdog::Armed(Default::default());
+        for (left, next, written) in [
+            (armed, Watchdog::Disarmed, "V"),
+            (armed, Watchdog::Starved, ""),
+            (Watchdog::Disarmed, Watchdog::Disarmed, ""),
+        ] {
+            let file = tempfile::NamedTempFile::new()?;
+            let _ = Device::left_in(left).apply(next, Some(file.path()));
+            assert_eq!(std::fs::read_to_string(file.path())?, written, "{left:?} to {next:?}");
+        }
+        Ok(())
+    }
 }

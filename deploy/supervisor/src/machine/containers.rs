@@ -1,4 +1,7 @@
 //! Ends a node's containers by their cgroups, without its agent and without containerd if need be.
+//!
+//! The node's cgroup also has the guard of fast failover. It ends after the pods and by SIGTERM, because only a guard that has seen
+//! its pods end disarms the watchdog. A kill would reset the machine.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -13,7 +16,11 @@ use tokio::time::timeout;
 use super::mounts;
 use crate::cluster::{Cluster, Layout};
 
+/// The agent gives this name to the guard's cgroup, below that of the node.
+const GUARD: &str = "fencing-guard";
 const KILL_TIMEOUT: Duration = Duration::from_secs(5);
+/// A guard that hangs for this long has let the watchdog expire.
+const GUARD_TIMEOUT: Duration = Duration::from_secs(10);
 /// containerd or a shim may hang. What is not done by then, containerd does when it finds that the shims have been killed.
 const FORGET_TIMEOUT: Duration = Duration::from_secs(15);
 const PARALLEL_DELETIONS: usize = 8;
@@ -22,8 +29,8 @@ const PARALLEL_DELETIONS: usize = 8;
 pub async fn end_all(layout: &Layout, cluster: &Cluster, node: &str, grace: u32) {
     let (group, socket) = (cluster.cgroup_root(node), layout.containerd_socket(node));
     thaw_all(&group);
-    signal_all(&group, Signal::SIGTERM);
-    let _ = timeout(Duration::from_secs(grace.into()), until_empty(&group, None)).await;
+    signal_all(&processes_of_pods(&group), Signal::SIGTERM);
+    let _ = timeout(Duration::from_secs(grace.into()), until_none(|| processes_of_pods(&group), &[])).await;
     kill_all(&group).await;
     let _ = timeout(FORGET_TIMEOUT, forget_tasks(&socket)).await;
     end_shims(&socket);
@@ -34,20 +41,41 @@ pub async fn end_all(layout: &Layout, cluster: &Cluster, node: &str, grace: u32)
     }
 }
 
-/// Returns the processes that stay, because they wait in the kernel.
+/// Kills the pods, and then ends their guard. Returns the processes that stay, because they wait in the kernel.
 pub async fn kill_all(group: &str) -> Vec<i32> {
-    let _ = timeout(KILL_TIMEOUT, until_empty(group, Some(Signal::SIGKILL))).await;
-    processes_in(group)
+    let (pods, guard) = (|| processes_of_pods(group), || processes_of_guard(group));
+    let _ = timeout(KILL_TIMEOUT, until_none(pods, &[Signal::SIGKILL])).await;
+    let _ = timeout(GUARD_TIMEOUT, until_none(guard, &[Signal::SIGTERM, Signal::SIGCONT])).await;
+    let left = pods();
+    if !left.is_empty() {
+        // A guard that waits for one of them stays, and disarms the watchdog if that process ends in time.
+        return left;
+    }
+    let _ = timeout(KILL_TIMEOUT, until_none(guard, &[Signal::SIGKILL])).await;
+    guard()
 }
 
-/// `signal` is sent again and again, since processes may fork meanwhile.
-async fn until_empty(group: &str, signal: Option<Signal>) {
-    while !processes_in(group).is_empty() {
-        if let Some(signal) = signal {
-            signal_all(group, signal);
+/// Waits until `list` finds no process. The signals are sent again and again, since processes may fork meanwhile.
+async fn until_none(list: impl Fn() -> Vec<i32>, signals: &[Signal]) {
+    loop {
+        let pids = list();
+        if pids.is_empty() {
+            return;
         }
+        signals.iter().for_each(|signal| signal_all(&pids, *signal));
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
+}
+
+fn processes_of_guard(group: &str) -> Vec<i32> {
+    processes_in(&format!("{group}/{GUARD}"))
+}
+
+fn processes_of_pods(group: &str) -> Vec<i32> {
+    // The guard is listed second, so that one which has just started is not taken for a pod's process.
+    let (mut pids, guard) = (processes_in(group), processes_of_guard(group));
+    pids.retain(|pid| !guard.contains(pid));
+    pids
 }
 
 /// The agent may have ended while a pod was paused for a backup or a snapshot. With cgroup v1, not even SIGKILL ends such a pod.
@@ -61,9 +89,9 @@ fn thaw_all(group: &str) {
     }
 }
 
-fn signal_all(group: &str, signal: Signal) {
+fn signal_all(pids: &[i32], signal: Signal) {
     // A process of another PID namespace is listed as 0, which kill(2) would take for our own process group.
-    for pid in processes_in(group).into_iter().filter(|pid| *pid > 0) {
+    for pid in pids.iter().copied().filter(|pid| *pid > 0) {
         let _ = kill(Pid::from_raw(pid), signal);
     }
 }
@@ -138,5 +166,35 @@ pub fn remove_group(group: &str) {
             // A group that still has a process stays; the kernel says no.
             let _ = std::fs::remove_dir(directory);
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncBufReadExt as _, BufReader};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_guard_ends_after_the_pods_and_is_not_killed() -> std::io::Result<()> {
+        let group = format!("/guard-test-{}", std::process::id());
+        let version_one = Path::new("/sys/fs/cgroup/pids");
+        let top = if version_one.exists() { version_one } else { Path::new("/sys/fs/cgroup") }.join(&group[1..]);
+        let start = async |name: &str, on_sigterm: &str| {
+            std::fs::create_dir_all(top.join(name))?;
+            let script = format!("trap '{on_sigterm}' TERM; echo 0 >{name}/cgroup.procs; echo ready; read line");
+            let mut command = Command::new("sh");
+            command.args(["-c", &script]).current_dir(&top).stdin(Stdio::piped()).stdout(Stdio::piped());
+            let mut child = command.kill_on_drop(true).spawn()?;
+            BufReader::new(child.stdout.take().expect("it is piped")).read_line(&mut String::new()).await?;
+            std::io::Result::Ok(child)
+        };
+        let _pod = start("kubepods", "").await?;
+        let mut guard = start(GUARD, "read pid <kubepods/cgroup.procs && exit 1; exit 7").await?;
+        signal_all(&processes_of_guard(&group), Signal::SIGSTOP);
+        let left = kill_all(&group).await;
+        remove_group(&group);
+        assert_eq!((left, guard.wait().await?.code()), (Vec::new(), Some(7)));
+        Ok(())
     }
 }
