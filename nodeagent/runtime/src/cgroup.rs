@@ -112,6 +112,20 @@ impl Cgroups {
         Ok(())
     }
 
+    /// Makes the group of all pods, and gives it its share of the CPUs beside the machine's other processes.
+    ///
+    /// A weight counts only among siblings, so the groups above get it too if they are Keelson's own. Others are the administrator's.
+    pub(super) fn weigh_against_host(&self, group: &str, shares: u64) -> Result<(), Error> {
+        self.ensure(group, &Resources::default())?;
+        let (file, value) =
+            if self.is_unified() { ("cpu.weight", weight_against_host(shares)) } else { ("cpu.shares", shares) };
+        let relative = group.trim_matches('/');
+        let top = relative.split('/').next().unwrap_or_default();
+        let is_own = top.trim_end_matches(|letter: char| letter.is_ascii_digit()) == "keelson";
+        let above = relative.match_indices('/').map(|(end, _)| &relative[..end]).filter(|_| is_own);
+        above.chain([relative]).try_for_each(|group| self.set(group, file, &value.to_string()))
+    }
+
     /// Whether a controller can be used. A hybrid host may have it in version 2, where runc does not use it.
     pub fn has(&self, controller: &str) -> bool {
         let in_unified = || self.read("", "cgroup.controllers").is_some_and(|all| all.contains(controller));
@@ -252,7 +266,18 @@ fn version_two(resources: &Resources) -> Vec<(&'static str, String)> {
     files
 }
 
-/// Shares of 2..=262144 to weights of 1..=10000, as runc converts them.
+/// Converts shares of 2..=262144 to weights of 1..=10000 for a group that competes with the machine's services.
+///
+/// This is the curve of runc since 1.3.2 (opencontainers/runc#4772). It gives the 1024 shares of one CPU the weight 100, which a
+/// service has by default.
+fn weight_against_host(shares: u64) -> u64 {
+    let bits = (shares.clamp(2, 262_144) as f64).log2();
+    10_f64.powf((bits - 1.0) * (bits + 126.0) / 612.0).ceil() as u64
+}
+
+/// Converts the same ranges for pods and their classes, which compete only with each other.
+///
+/// This is the straight line that the kubelet uses. It keeps the ratios of requests, where the curve would favor many small pods.
 fn weight(shares: u64) -> u64 {
     1 + (shares.clamp(2, 262_144) - 2) * 9_999 / 262_142
 }
@@ -307,6 +332,23 @@ mod tests {
                 assert_eq!(cgroups.read(group, file).as_deref(), expected);
             }
         }
+    }
+
+    #[test]
+    fn all_pods_have_their_weight_up_to_the_top_of_keelsons_groups() {
+        for (mount, file, value) in
+            [("cgroup2 cgroup2 rw", "cpu.weight", "174"), ("cgroup cgroup rw,cpu", "cpu.shares", "2048")]
+        {
+            for (top, above) in [("keelson", Some(value)), ("keelson12", Some(value)), ("system.slice", None)] {
+                let root = tempfile::tempdir().expect("a directory");
+                let cgroups = Cgroups::from_mountinfo(&format!("1 0 0:1 / {} rw - {mount}", root.path().display()));
+                let groups = ["/".to_owned(), format!("/{top}"), format!("/{top}/n"), format!("/{top}/n/kubepods")];
+                cgroups.weigh_against_host(&groups[3], 2048).expect("written");
+                let found = groups.map(|group| cgroups.read(&group, file));
+                assert_eq!(found.each_ref().map(Option::as_deref), [None, above, above, Some(value)], "{top}");
+            }
+        }
+        assert_eq!([0, 2, 1024, 4096, 262_144].map(weight_against_host), [1, 1, 100, 303, 10_000]);
     }
 
     #[test]

@@ -15,6 +15,12 @@ impl Runtime {
         nodeagent_host::metrics::of_cgroup("update", || self.inner.cgroups.ensure(cgroup_parent, resources))
     }
 
+    /// Gives the cgroup of all pods its CPU shares, so that they count beside the machine's other processes.
+    #[doc(hidden)]
+    pub fn weigh_all_pods(&self, group: &str, shares: u64) -> Result<(), Error> {
+        nodeagent_host::metrics::of_cgroup("update", || self.inner.cgroups.weigh_against_host(group, shares))
+    }
+
     #[doc(hidden)]
     pub fn has_cpusets(&self) -> bool {
         self.inner.cgroups.has("cpuset")

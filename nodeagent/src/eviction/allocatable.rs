@@ -36,7 +36,8 @@ impl Enforcer {
         let kept = u64::try_from(kept.fold(0, i64::saturating_add)).unwrap_or_default();
         let whole = context.node.memory_capacity.unsigned_abs();
         let cpu = context.node.allocatable.get("cpu").map_or(0, quantity_milli);
-        if let Err(error) = context.runtime.limit_pod(&group(context), &cgroups::weight(cpu)) {
+        let shares = cgroups::weight(cpu).cpu_shares.expect("a weight has shares");
+        if let Err(error) = context.runtime.weigh_all_pods(&group(context), shares) {
             tracing::warn!(%error, "cannot give the pods' cgroup its share of the CPUs");
         }
         let headroom = thresholds.memory_available.map_or(0, |amount| amount.of(whole));

@@ -67,6 +67,7 @@ pub(crate) async fn run(mut options: Options, process: Process) -> Result<(), Er
         return update_standbys(&options, &budget, &facts, &client).await;
     }
     settings::check_autonomy(&options)?;
+    nodeagent_host::machine::inotify::raise_limit();
     let client = client.with_offline_cache(options.offline_cache_dir.as_deref(), &facts.name, &process.shutdown);
     share_resolv_conf(&options)?;
     let Some(runtime) = connect(&options, facts.ips[0], &process).await? else { return Ok(()) };

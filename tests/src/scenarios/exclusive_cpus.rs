@@ -1,5 +1,6 @@
-//! The CPU manager's static policy, on a node that has one CPU to give away.
+//! The CPU manager's static policy, on a node that has one CPU to give away. Its own processes are confined to one CPU.
 
+use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::json;
@@ -10,13 +11,24 @@ use crate::harness::{Network, Result, Scenario, Shape, catching, eventually};
 
 pub const LONG: Scenario<World> = Scenario::apart("exclusive-cpus", || {
     let mut world = World::of(Shape { nodes: 1, members: 1, network: Network::Namespaces })?;
-    life_cycle::up(&mut world)?;
+    on_one_cpu(|| life_cycle::up(&mut world))?;
     catching(|| story(&world)).map_err(|error| format!("{error}\n{}", world.report()).into())
 });
 
 /// Prints the CPUs of the container's first process, one after another.
 const CPUS: &str = "for range in $(grep Cpus_allowed_list /proc/1/status | cut -f2 | tr , ' '); \
                     do seq ${range%-*} ${range#*-}; done | xargs | tr ' ' ,";
+
+/// Runs a function whose processes inherit the affinity that `CPUAffinity=` would give them.
+fn on_one_cpu(function: impl FnOnce() -> Result<()>) -> Result<()> {
+    let (this_thread, mut one) = (Pid::from_raw(0), CpuSet::new());
+    let all = sched_getaffinity(this_thread)?;
+    one.set((0..CpuSet::count()).find(|cpu| all.is_set(*cpu) == Ok(true)).ok_or("the thread has no CPU")?)?;
+    sched_setaffinity(this_thread, &one)?;
+    let outcome = function();
+    sched_setaffinity(this_thread, &all)?;
+    outcome
+}
 
 fn story(world: &World) -> Result<()> {
     let kubectl = world.namespace("cpus")?;
@@ -42,6 +54,11 @@ fn story(world: &World) -> Result<()> {
     };
     let all = start("early", json!({}))?;
     let (reserved, last) = all.rsplit_once(',').ok_or("this scenario needs two CPUs")?;
+    assert_eq!(
+        shell(&kubectl, "early", &CPUS.replace("/proc/1/", "/proc/self/"))?,
+        all,
+        "an exec session has all CPUs"
+    );
     configure(json!({ "cpu-manager-policy": "static", "reserved-cpus": reserved, "swap-behavior": "LimitedSwap" }))?;
     kubectl.run("wait --for=jsonpath={.status.allocatable.cpu}=1 nodes --all --timeout=120s")?;
 

@@ -52,6 +52,7 @@ impl Child {
             // Proxy variables have two spellings, and the shell that started the supervisor may have had the other one.
             command.env(name, value).env(name.to_lowercase(), value);
         }
+        let starts_containers = spec.is("containerd");
         // SAFETY: between fork and exec the closure makes only system calls and touches no memory that other threads may
         // have left in an odd state.
         unsafe {
@@ -59,6 +60,9 @@ impl Child {
                 setsid()?;
                 // What the components create for containers is read by any user.
                 umask(Mode::from_bits_truncate(0o022));
+                if starts_containers {
+                    allow_all_cpus();
+                }
                 if let Some((namespace, node)) = &namespace {
                     setns(namespace.as_fd(), CloneFlags::CLONE_NEWNET)?;
                     // Pods with `hostNetwork` have their node's hostname.
@@ -176,6 +180,17 @@ impl Child {
         // SAFETY: the descriptor is open, and the call reads no memory.
         unsafe { nix::libc::syscall(nix::libc::SYS_pidfd_send_signal, descriptor, signal as i32, no_info, 0) };
     }
+}
+
+/// Drops the CPU affinity that the process has inherited, such as from `CPUAffinity=` or `isolcpus`. Its cpuset still applies.
+///
+/// Since Linux 6.2 a process keeps its affinity when it enters a container's cgroup, and runc resets it only since 1.2.7 and 1.3.1.
+/// Containers and their exec sessions would otherwise run on the host's CPUs alone.
+fn allow_all_cpus() {
+    // The kernel supports at most 8,192 CPUs, and ignores the bits of those that it lacks.
+    let all = [u64::MAX; 128];
+    // SAFETY: the kernel reads at most the given number of bytes.
+    unsafe { nix::libc::syscall(nix::libc::SYS_sched_setaffinity, 0, size_of_val(&all), all.as_ptr()) };
 }
 
 fn command_of(spec: &ProcessSpec) -> Vec<String> {

@@ -58,7 +58,7 @@ pub fn name_lack_of_inodes(error: io::Error, path: &Path) -> io::Error {
 impl Machine {
     /// Reads them; `root` lies on the disk that counts.
     pub fn read(root: &Path) -> io::Result<Machine> {
-        let cpus = std::thread::available_parallelism()?.get();
+        let cpus = super::cpus::count()?;
         let memory_bytes = meminfo("MemTotal")?;
         Ok(Machine { cpus, memory_bytes, disk_bytes: Disk::read(root)?.capacity })
     }

@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::fs;
 
+use nodeagent_host::machine::cpus;
+
 use super::list::{self, CpuSet};
 
 #[derive(Debug, Default)]
@@ -13,15 +15,10 @@ pub struct Topology {
 }
 
 impl Topology {
-    /// Reads the CPUs that the agent may use, which are those of the node's capacity.
+    /// Reads the CPUs on which the node's pods can run.
     pub fn read() -> Result<Topology, String> {
         let read = |path: &str| list::parse(&fs::read_to_string(path).ok()?).ok();
-        let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
-        let allowed = status.lines().find_map(|line| list::parse(line.strip_prefix("Cpus_allowed_list:")?).ok());
-        let (allowed, online) = allowed
-            .zip(read("/sys/devices/system/cpu/online"))
-            .ok_or("cannot read the machine's CPUs from /proc/self/status and /sys/devices/system/cpu/online")?;
-        let cpus = &allowed & &online;
+        let cpus = cpus::of_node().map_err(|error| format!("cannot read the machine's CPUs: {error}"))?;
         let siblings = |file: &str| -> Vec<String> {
             cpus.iter().map(|cpu| format!("/sys/devices/system/cpu/cpu{cpu}/topology/{file}")).collect()
         };
