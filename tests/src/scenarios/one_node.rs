@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{World, add_ons, in_cluster, life_cycle, names, readme, services};
+use super::{World, add_ons, in_cluster, life_cycle, names, pods, readme, services};
 use crate::harness::{
     Collector, Network, Result, Scenario, Shape, catching, eventually, on_a_machine_of_its_own, program, run,
 };
@@ -117,6 +117,23 @@ fn host_changes(world: &World) -> Result<()> {
     let kubectl = world.namespace("host-changes")?;
     eventually("a pod is created", || kubectl.run(&format!("run web --image={}", world.image("nginx:1")?)))?;
     kubectl.run("wait --for=condition=Ready pod/web --timeout=120s")?;
+
+    // The firewall keeps a pod from a port of its own node, until the command is typed that `why` and `doctor` name.
+    let container = json!({ "name": "main", "image": world.image("busybox:1")?, "command": ["httpd", "-f", "-p", "9100"],
+        "ports": [{ "containerPort": 9100 }] });
+    let spec = json!({ "hostNetwork": true, "terminationGracePeriodSeconds": 0, "containers": [container] });
+    pods::create(&kubectl, "exporter", spec)?;
+    kubectl.run("label pod exporter exports=metrics")?;
+    kubectl.run("expose pod exporter --port=9100")?;
+    let why = "why --namespace=host-changes --from=web --to=exporter:9100";
+    let rule = "INPUT -s 10.244.0.0/16 -p tcp --dport 9100 -j ACCEPT";
+    let opening = format!("iptables-nft -I {rule}");
+    [why, "doctor"].iter().try_for_each(|command| says(command, &opening, true))?;
+    shell(&opening)?;
+    [why, "doctor"].iter().try_for_each(|command| says(command, "--dport", false))?;
+    says(&format!("{why} --try"), "came about", true)?;
+    shell(&format!("iptables-nft -D {rule}"))?;
+    kubectl.run("delete pod,service exporter --wait=false")?;
 
     shell(
         "echo 0 >/proc/sys/net/ipv4/ip_forward

@@ -3,6 +3,7 @@
 //! Only what certainly keeps every pod from starting is a failure. Whatever is uncertain is a warning.
 
 pub mod disks;
+mod host_ports;
 mod paths;
 mod pods;
 mod sized;
@@ -19,11 +20,15 @@ use keelson_supervisor::cluster::{Cluster, Layout, Network, Part};
 use keelson_supervisor::daemon::pod_traffic;
 use keelson_supervisor::processes::{self, supervisor};
 use keelson_supervisor::{files, machine, plan, runtime};
+use nix::unistd::{AccessFlags, access};
 
 use crate::check::{Outcome, Status, fail, pass, warn};
 
 /// No release is older than this (2025-01-01), so an earlier time is a clock that was never set.
 const EARLIEST: i64 = 1_735_689_600;
+const INOTIFY_LIMIT: &str = "/proc/sys/fs/inotify/max_user_instances";
+/// This many suffice for the containers of a full node, and for what they and the machine watch themselves.
+const MIN_INOTIFY_INSTANCES: u64 = 1024;
 
 pub async fn doctor(layout: &Layout, binaries: &Path) -> Result<()> {
     machine::need_root()?;
@@ -39,6 +44,8 @@ pub async fn doctor(layout: &Layout, binaries: &Path) -> Result<()> {
     }
     all.extend(checks(layout, cluster.as_ref()));
     all.extend(machine::find("runc").map(|binary| ("runc", runc(&binary))));
+    let will_be_raised = !supervisor::is_running(layout) && access(INOTIFY_LIMIT, AccessFlags::W_OK).is_ok();
+    all.push(("inotify", inotify(&std::fs::read_to_string(INOTIFY_LIMIT).unwrap_or_default(), will_be_raised)));
     let nodes = cluster.as_ref().map(Cluster::node_names).unwrap_or_default();
     all.push(("sized volumes", sized::check(layout, &nodes)));
     all.extend(volumes::check(layout, &nodes).into_iter().map(|outcome| ("volumes", outcome)));
@@ -46,7 +53,7 @@ pub async fn doctor(layout: &Layout, binaries: &Path) -> Result<()> {
     all.extend(cluster.iter().filter(|cluster| cluster.ranges.has(Family::V6)).map(|cluster| ("IPv6", ipv6(cluster))));
     all.extend(cluster.iter().map(|cluster| ("pod network", pod_network(cluster, Path::new(CNI_CONFIGURATIONS)))));
     if let Some(cluster) = cluster.as_ref().filter(|cluster| !cluster.is_trial && supervisor::is_running(layout)) {
-        all.extend(firewall(cluster).into_iter().map(|outcome| ("firewall", outcome)));
+        all.extend(firewall(layout, cluster).await.into_iter().map(|outcome| ("firewall", outcome)));
         all.extend(pods::check(layout, cluster));
         all.extend(paths::check(layout, cluster).await.into_iter().map(|outcome| ("between nodes", outcome)));
     }
@@ -180,6 +187,19 @@ fn runc(binary: &Path) -> Outcome {
     }
 }
 
+/// Checks the limit on inotify instances. The node agent raises it when it starts, if it may.
+fn inotify(limit: &str, will_be_raised: bool) -> Outcome {
+    match limit.trim().parse::<u64>() {
+        Err(_) => Outcome { status: Status::NotApplicable, ..pass("its limit is not known") },
+        Ok(limit) if limit >= MIN_INOTIFY_INSTANCES => pass(format!("a user may have {limit} instances")),
+        Ok(limit) if will_be_raised => pass(format!("the node agent will raise the limit of {limit} instances")),
+        Ok(limit) => warn(
+            format!("a user may have only {limit} instances, and on cgroup v2 each container takes one of root's"),
+            "run `sysctl -w fs.inotify.max_user_instances=8192`, and set it so in /etc/sysctl.d; for a container, do that on its host",
+        ),
+    }
+}
+
 fn ports(layout: &Layout, cluster: Option<&Cluster>) -> Outcome {
     let Some(cluster) = cluster else { return pass("a new cluster takes a block of free ports") };
     let is_running = |name: &String| processes::Record::of_running(layout, name).is_some();
@@ -275,13 +295,14 @@ fn pod_network(cluster: &Cluster, directory: &Path) -> Outcome {
     }
 }
 
-fn firewall(cluster: &Cluster) -> Vec<Outcome> {
-    match pod_traffic::problems(cluster) {
-        none if none.is_empty() => {
-            vec![pass("the machine forwards, and no chain is known to reject the packets of pods")]
-        }
-        problems => problems.into_iter().map(|problem| Outcome { status: Status::Warn, ..pass(problem) }).collect(),
+async fn firewall(layout: &Layout, cluster: &Cluster) -> Vec<Outcome> {
+    let problems = pod_traffic::problems(cluster).into_iter();
+    let mut outcomes = Vec::from_iter(problems.map(|problem| Outcome { status: Status::Warn, ..pass(problem) }));
+    outcomes.extend(host_ports::check(layout, cluster).await);
+    if outcomes.is_empty() {
+        outcomes.push(pass("the machine forwards, and no chain is known to reject the packets of pods"));
     }
+    outcomes
 }
 
 fn ipv6(cluster: &Cluster) -> Outcome {
@@ -346,6 +367,13 @@ mod tests {
         assert_eq!(status(&[], Some("cpuset cpu io memory pids\n")), Status::Pass);
         assert_eq!(status(&[], Some("cpuset cpu io pids\n")), Status::Fail);
         assert_eq!(status(&[], Some("cpuset memory pids\n")), Status::Warn);
+    }
+
+    #[test]
+    fn a_low_limit_on_inotify_is_a_warning_unless_the_agent_will_raise_it() {
+        let cases = [("128\n", false), ("128\n", true), ("1024\n", false), ("", false)];
+        let statuses = cases.map(|(limit, will_be_raised)| inotify(limit, will_be_raised).status);
+        assert_eq!(statuses, [Status::Warn, Status::Pass, Status::Pass, Status::NotApplicable]);
     }
 
     #[test]

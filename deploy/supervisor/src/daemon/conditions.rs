@@ -53,6 +53,20 @@ impl Condition {
     }
 }
 
+/// Sets an annotation of the machine's Nodes. An empty value removes it.
+pub(super) async fn annotate(layout: &Layout, cluster: &Cluster, key: &str, value: &str) -> Result<()> {
+    let nodes = api::client(layout)?.all::<Node>();
+    let value = Some(value).filter(|value| !value.is_empty());
+    for name in cluster.node_names() {
+        let node = in_time("read the node", TIMEOUT, nodes.get(&name)).await?;
+        if node.metadata.annotations.unwrap_or_default().get(key).map(String::as_str) != value {
+            let patch = Patch::Merge(json!({ "metadata": { "annotations": { key: value } } }));
+            in_time("annotate the node", TIMEOUT, nodes.patch(&name, &patch)).await?;
+        }
+    }
+    Ok(())
+}
+
 /// Never returns.
 pub(super) async fn report_hangs(layout: &Layout, cluster: &Cluster) {
     loop {

@@ -89,13 +89,14 @@ async fn supervise(layout: Layout) -> Result<()> {
         let listener = move || listener::serve(own.0.clone(), own.1.clone(), own.2.clone());
         let listener = keelson_process::spawn(async move { supervised!("join-listener", listener()).await });
         let has_pods = !cluster.is_trial && !cluster.is_witness;
+        let address = plan::host_address(&cluster, &facts);
         let stop = tokio::select! {
             _ = terminate.recv() => true,
             _ = interrupt.recv() => true,
             () = supervised!("certificates", renewal::keep(&layout, &cluster)), if !cluster.is_trial => false,
             _ = reload.recv() => false,
             () = supervised!("server-list", surveillance::keep(&layout, &cluster)) => false,
-            () = supervised!("firewall", pod_traffic::keep(&layout, &cluster)), if has_pods => false,
+            () = supervised!("firewall", pod_traffic::keep(&layout, &cluster, address)), if has_pods => false,
             () = supervised!("hang-reports", conditions::report_hangs(&layout, &cluster)), if has_pods => false,
             () = supervised!("incarnation", incarnation::keep(&layout, &cluster)), if !cluster.is_trial => false,
             () = supervised!("trial-relay", trial_relay::relay(&cluster)), if cluster.is_trial => false,

@@ -1,15 +1,18 @@
 //! Keeps the machine forwarding for its pods, whatever others do to its sysctls and firewalls meanwhile. What cannot be put right
-//! becomes a condition of the machine's Nodes, so that `keelson why` knows of it anywhere.
+//! becomes a condition of the machine's Nodes, so that `keelson why` knows of it anywhere. The machine's own ports that are closed to
+//! pods become an annotation, since they are a fault only for a pod that needs one.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
+use keelson_cli::Result;
 use keelson_nftables::dump;
 use keelson_process::next_poll;
 use tokio::sync::watch;
 
-use super::conditions::{POD_TRAFFIC_BLOCKED, RETRY};
+use super::conditions::{self, POD_TRAFFIC_BLOCKED, RETRY};
 use crate::cluster::{Cluster, Layout};
-use crate::machine::firewall::{self, Filter};
+use crate::machine::firewall::{self, Filter, host_ports};
 use crate::machine::forwarding;
 
 const PERIOD: Duration = Duration::from_secs(2);
@@ -19,9 +22,42 @@ const LEGACY_POLLS: u64 = 3;
 const RECHECK_POLLS: u64 = 30;
 
 /// Never returns.
-pub(super) async fn keep(layout: &Layout, cluster: &Cluster) {
+pub(super) async fn keep(layout: &Layout, cluster: &Cluster, address: IpAddr) {
     let (found, problems) = watch::channel(String::new());
-    tokio::join!(repair(cluster, found), report(layout, cluster, problems));
+    let (closed, ports) = watch::channel(String::new());
+    tokio::join!(
+        repair(cluster, found),
+        report(problems, async |message| POD_TRAFFIC_BLOCKED.set(layout, cluster, message).await),
+        follow_host_ports(cluster, address, closed),
+        report(ports, async |value| conditions::annotate(layout, cluster, host_ports::ANNOTATION, value).await),
+    );
+}
+
+/// Keeps the value of the annotation current. It is empty while no port is closed.
+async fn follow_host_ports(cluster: &Cluster, address: IpAddr, value: watch::Sender<String>) {
+    let (mut generation, mut listed_generation, mut foreign_rules) = (None, None, None);
+    for poll in 0u64.. {
+        let now = dump::generation().ok();
+        let mut is_due = poll % LEGACY_POLLS == 0 && firewall::has_legacy();
+        // A chain's policy can change while its rules stay.
+        is_due |= poll % RECHECK_POLLS == 0 && now != listed_generation && !value.borrow().is_empty();
+        if now != std::mem::replace(&mut generation, now) {
+            let rules = Some(firewall::foreign_rules());
+            is_due |= rules != foreign_rules;
+            foreign_rules = rules;
+        }
+        if is_due {
+            listed_generation = now;
+            let cluster = cluster.clone();
+            let closed = keelson_process::spawn_blocking(move || host_ports::closed(&cluster, address)).await;
+            let closed = closed.ok().filter(|closed| !closed.is_empty());
+            let text = closed.map(|closed| serde_json::json!(closed).to_string()).unwrap_or_default();
+            if *value.borrow() != text {
+                value.send_replace(text);
+            }
+        }
+        next_poll(PERIOD).await;
+    }
 }
 
 async fn repair(cluster: &Cluster, found: watch::Sender<String>) {
@@ -77,10 +113,11 @@ fn forward(cluster: &Cluster) -> Vec<String> {
     problems
 }
 
-async fn report(layout: &Layout, cluster: &Cluster, mut problems: watch::Receiver<String>) {
+/// Writes the newest text to the machine's Nodes.
+async fn report(mut problems: watch::Receiver<String>, write: impl AsyncFn(&str) -> Result<()>) {
     loop {
         let message = problems.borrow_and_update().clone();
-        if let Err(error) = POD_TRAFFIC_BLOCKED.set(layout, cluster, &message).await {
+        if let Err(error) = write(&message).await {
             tracing::debug!(%error, "the nodes do not show yet whether the traffic of pods is blocked");
             let _ = tokio::time::timeout(RETRY, problems.changed()).await;
         } else if problems.changed().await.is_err() {

@@ -80,6 +80,8 @@ causes! {
     PolicyDrops(flow: Flow, times: Times) [NoUndo]: "a NetworkPolicy that you may not read drops {flow} {times}",
         "ask the owner of the other end to allow them";
 
+    HostPortClosed(firewall: String, flow: Flow, command: String) [NoUndo]: "the firewall of {this} ({firewall}) rejects {flow}",
+        "on that machine: sudo {command}";
     ConnectionFailed(attempt: super::details::Detail) [NoUndo]: "{attempt}", "{CHECK_NODES}";
     NoResponse(flow: Flow, times: Times) [NoUndo]: "{flow} get no response {times}", "{CHECK_NODES}";
     NoResponseOutside(flow: Flow, times: Times) as NoResponse: "{flow} get no response {times}",

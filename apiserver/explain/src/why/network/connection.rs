@@ -1,4 +1,4 @@
-//! `keelson why --from POD --to SERVICE:PORT`: whether NetworkPolicies let a connection pass, and with `--try` whether it comes about.
+//! `keelson why --from POD --to SERVICE:PORT`: whether NetworkPolicies and host firewalls let a connection pass, and with `--try` whether it comes about.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use keelson_objects::network_policy::{Direction, Namespaces, Peer};
 use keelson_objects::status::{GroupResource, StatusError};
 
-use super::ports;
+use super::{host_firewall, ports};
 use crate::caller::Parameters;
 use crate::policies::{Connection, End, Verdict};
 use crate::request_info::RequestInfo;
@@ -15,7 +15,7 @@ use crate::why::prelude::*;
 
 const MAX_BACKENDS: usize = 100;
 
-/// Also returns whether the policies allow the connection, if there is a pod to connect to.
+/// Also returns whether they allow the connection, if there is a pod to connect to.
 pub fn between(
     inquiry: &Inquiry,
     from: &Meta,
@@ -45,12 +45,15 @@ pub fn between(
     for target in backends().take(MAX_BACKENDS).map(|pod| End::of_pod(inquiry, pod)) {
         let (protocol, port) = (&*port.protocol, port.target_in(&target.pod).unwrap_or(0));
         let connection = Connection { source: &source, target: &target, protocol, port };
-        for (direction, peer) in [(Direction::Egress, &target.pod), (Direction::Ingress, &source.pod)] {
+        let flow = || {
             let [client, server] = [from, &target.pod].map(|pod| pod.to_ref().to_string());
-            let flow = Flow { client, server, protocol: protocol.into(), port };
+            Flow { client, server, protocol: protocol.into(), port }
+        };
+        problems.extend(host_firewall::check(inquiry, &source.pod, &target.pod, flow()));
+        for (direction, peer) in [(Direction::Egress, &target.pod), (Direction::Ingress, &source.pod)] {
             match connection.verdict(inquiry, direction)? {
                 Verdict::Allowed(reason) => drop(reasons.insert(reason)),
-                Verdict::Denied(policies) => problems.push(denied(inquiry, policies, direction, flow, Some(peer))),
+                Verdict::Denied(policies) => problems.push(denied(inquiry, policies, direction, flow(), Some(peer))),
             }
         }
     }

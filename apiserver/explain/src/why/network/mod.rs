@@ -1,6 +1,7 @@
 //! Services: selectors that match nothing or too much, pods that are not ready, and connections that are spread badly.
 
 pub mod connection;
+mod host_firewall;
 pub mod lookups;
 pub mod policies;
 pub mod ports;

@@ -1,7 +1,7 @@
 //! Reads the listings of `nft` and `iptables`, and finds the chains that end in a rejection. It does no I/O.
 
 /// iptables and nftables allow no deeper nesting of chains.
-const MAX_CHAIN_DEPTH: u8 = 16;
+pub const MAX_CHAIN_DEPTH: u8 = 16;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Hook {
@@ -25,6 +25,8 @@ struct Rule {
     comment: String,
     /// None if it applies only to some packets, or decides nothing.
     verdict: Option<Verdict>,
+    /// Its conditions and statements, as they were listed.
+    words: Vec<String>,
 }
 
 #[derive(Debug)]
@@ -59,6 +61,11 @@ impl Chain {
         None
     }
 
+    /// Returns the words of each rule.
+    pub fn rules(&self) -> impl Iterator<Item = Vec<&str>> {
+        self.rules.iter().map(|rule| rule.words.iter().map(String::as_str).collect())
+    }
+
     pub fn id_of(&self, position: usize) -> &str {
         &self.rules[position].id
     }
@@ -78,6 +85,10 @@ pub fn words(line: &str) -> Vec<&str> {
     words
 }
 
+fn owned(words: &[&str]) -> Vec<String> {
+    words.iter().map(|word| (*word).to_owned()).collect()
+}
+
 fn word_after(words: &[&str], word: &str) -> String {
     words.windows(2).rfind(|pair| pair[0] == word).map(|pair| pair[1].to_owned()).unwrap_or_default()
 }
@@ -95,7 +106,7 @@ pub fn of_nft(listing: &str) -> Vec<Chain> {
             }
             (words, Some(chain)) => {
                 let [id, comment] = ["handle", "comment"].map(|word| word_after(words, word));
-                chain.rules.push(Rule { id, comment, verdict: nft_verdict(words) });
+                chain.rules.push(Rule { id, comment, verdict: nft_verdict(words), words: owned(words) });
             }
             (_, None) => {}
         }
@@ -132,7 +143,7 @@ pub fn of_iptables(listing: &str) -> Vec<Chain> {
             ["-A", name, rule @ ..] => {
                 if let Some(chain) = chains.iter_mut().find(|chain| chain.name == *name) {
                     let (id, comment) = ((chain.rules.len() + 1).to_string(), word_after(rule, "--comment"));
-                    chain.rules.push(Rule { id, comment, verdict: iptables_verdict(rule) });
+                    chain.rules.push(Rule { id, comment, verdict: iptables_verdict(rule), words: owned(rule) });
                 }
             }
             _ => {}

@@ -3,6 +3,9 @@
 mod chains;
 mod commands;
 mod firewalld;
+#[doc(hidden)]
+pub mod host_ports;
+mod matching;
 mod openings;
 
 use ipnet::IpNet;

@@ -86,7 +86,7 @@ fn missing<'a>(accepts: &'a [Accept], chain: &Chain, table: &[Chain]) -> impl It
 }
 
 /// Those of others that may filter, with their families as `nft` writes them.
-fn foreign_tables() -> Vec<(Table, &'static str)> {
+pub fn foreign_tables() -> Vec<(Table, &'static str)> {
     let may_filter =
         |name: &String| !name.starts_with("keelson") && !["nat", "raw", "kube-proxy"].contains(&name.as_str());
     let of_family = |(family, written)| {
@@ -101,15 +101,16 @@ pub fn foreign_rules() -> Vec<RuleInfo> {
     foreign_tables().iter().flat_map(|(table, _)| dump::rules(table).unwrap_or_default()).collect()
 }
 
+/// Returns `None` if the table has gone meanwhile.
+pub fn list(table: &Table, family: &str) -> Option<String> {
+    run(&["nft", "--stateless", "--terse", "--handle", "list", "table", family, &table.name]).ok()
+}
+
 /// firewalld lets nobody else change its table.
 pub fn closed_in_nftables(name: &str, passages: &[Passage]) -> Vec<Closed> {
     let (accepts, mut closed) = (accepts(name, passages), Vec::new());
     for (table, family) in foreign_tables().into_iter().filter(|(table, _)| table.name != "firewalld") {
-        // It may have gone meanwhile.
-        let Ok(listing) = run(&["nft", "--stateless", "--terse", "--handle", "list", "table", family, &table.name])
-        else {
-            continue;
-        };
+        let Some(listing) = list(&table, family) else { continue };
         let chains = chains::of_nft(&listing);
         for chain in &chains {
             let name = format!("{family} {} {}", table.name, chain.name);
@@ -142,7 +143,7 @@ pub fn has_legacy() -> bool {
 }
 
 /// The binary for that table, and the rules in it. None if the kernel has no such table; a listing would load it.
-fn legacy(family: Family) -> Result<Option<(String, String)>> {
+pub fn legacy(family: Family) -> Result<Option<(String, String)>> {
     let ip = if family == Family::V4 { "ip" } else { "ip6" };
     if !is_loaded(ip) {
         return Ok(None);

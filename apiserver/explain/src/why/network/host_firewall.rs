@@ -1,0 +1,40 @@
+//! Connections from a pod to a port of a node itself, which pass the INPUT rules of that machine's firewall.
+
+use serde::Deserialize;
+
+use crate::why::prelude::*;
+
+/// The machine's supervisor lists there what is closed to the node's own pods. The annotation is absent if nothing is.
+const ANNOTATION: &str = "keelson.dev/closed-host-ports";
+
+#[derive(Deserialize)]
+struct ClosedPorts {
+    firewall: String,
+    protocol: String,
+    /// Each range has its first and its last port.
+    ranges: Vec<(i64, i64)>,
+    /// The command that opens one of the ports, with `PORT` in place of its number.
+    command: String,
+}
+
+/// Finds the firewall that rejects a flow from `client` to a `server` with `hostNetwork`.
+pub fn check(inquiry: &Inquiry, client: &Pod, server: &Pod, flow: Flow) -> Option<Problem> {
+    let node: Node = server.spec.host_network.then(|| inquiry.find("", &server.spec.node_name))??;
+    let all: Vec<ClosedPorts> = serde_json::from_str(node.annotation(ANNOTATION)?).ok()?;
+    let has_port = |ports: &ClosedPorts| ports.ranges.iter().any(|(first, last)| (*first..=*last).contains(&flow.port));
+    let closed = all.into_iter().find(|ports| ports.protocol == flow.protocol && has_port(ports))?;
+    if client.spec.node_name != node.name {
+        inquiry.note(
+            "A pod with hostNetwork on another node is behind that machine's firewall, which has to allow the address of the \
+             client's node.",
+        );
+        return None;
+    }
+    // The node's own connections come by the loopback interface.
+    if client.spec.host_network {
+        return None;
+    }
+    let command = closed.command.replace(" PORT ", &format!(" {} ", flow.port));
+    let key = format!("{} {} {}", node.name, flow.protocol, flow.port);
+    Some(HostPortClosed(closed.firewall, flow, command).of(&node).shared(key))
+}
