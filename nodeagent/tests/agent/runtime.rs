@@ -5,6 +5,7 @@ use std::fs;
 use std::time::{Duration, Instant};
 
 use keelson_wait::eventually;
+use nix::mount::{MsFlags, mount};
 use nodeagent::runtime::{
     ContainerFilter, ContainerState, Error, Event, ExecSpec, Mount, Output, RegistryAuth, Resources, Runtime, Sandbox,
     Security, Session, TerminalSize, TerminationMessagePolicy,
@@ -157,6 +158,22 @@ async fn containers_end_in_all_ways() {
     let refused = runtime.create_container(&sandbox, &root).await;
     assert!(matches!(refused, Err(Error::RunAsNonRoot)));
     assert_eq!(log_text(&failed), "", "the runtime's error may quote a Secret");
+    runtime.remove_sandbox(&sandbox.id).await.expect("remove");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_writable_mount_keeps_the_restrictions_of_its_source() {
+    let (node, runtime, sandbox) = node_with_pod("restricted").await;
+    let mut spec = container_spec("look", "grep -E ' /(data|dev/shm) ' /proc/mounts");
+    let source = node.path("volume");
+    fs::create_dir(&source).expect("a directory");
+    let flags = MsFlags::MS_RDONLY | MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC;
+    mount(Some(&source), &source, None::<&str>, MsFlags::MS_BIND, None::<&str>).expect("mounted");
+    mount(None::<&str>, &source, None::<&str>, MsFlags::MS_BIND | MsFlags::MS_REMOUNT | flags, None::<&str>)
+        .expect("restricted");
+    spec.mounts = vec![Mount { source, destination: "/data".into(), ..Mount::default() }];
+    let text = log_text(&exited(&runtime, &run(&runtime, &sandbox, &spec).await.id).await);
+    assert!(text.contains(" ro,nosuid,nodev,noexec") && text.contains("/shm tmpfs rw,nosuid,nodev,noexec"), "{text}");
     runtime.remove_sandbox(&sandbox.id).await.expect("remove");
 }
 

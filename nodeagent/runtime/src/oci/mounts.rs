@@ -62,6 +62,17 @@ fn mount(
         .map_err(invalid)
 }
 
+/// Builds a bind mount. `read_only` is `ro` or `rro`. A writable mount does not say `rw`: since 1.2, runc takes that as a request
+/// to clear the source's `ro`, `nosuid`, `nodev` and `noexec`.
+fn bind(
+    destination: impl AsRef<Path>,
+    source: impl AsRef<Path>,
+    propagation: &str,
+    read_only: Option<&str>,
+) -> Result<Mount, Error> {
+    mount(destination, "bind", source, &Vec::from_iter(["rbind", propagation].into_iter().chain(read_only)))
+}
+
 /// Returns the pause container's mounts: only `/proc` and `/dev`, which runc needs.
 pub fn sandbox() -> Result<Vec<Mount>, Error> {
     Ok(vec![
@@ -92,17 +103,17 @@ pub fn container(input: &ContainerInput<'_>) -> Result<Vec<Mount>, Error> {
     let asked = |destination: &str| spec.mounts.iter().any(|mount| mount.destination == Path::new(destination));
     if !asked("/dev/shm") {
         let source = if sandbox.host_ipc { Path::new("/dev/shm") } else { input.shared_memory };
-        mounts.push(mount("/dev/shm", "bind", source, &["rbind", "rprivate", "rw"])?);
+        mounts.push(bind("/dev/shm", source, "rprivate", None)?);
     }
-    let pod_file_access = if spec.security.read_only_root_filesystem { "ro" } else { "rw" };
+    let pod_file_access = spec.security.read_only_root_filesystem.then_some("ro");
     for (destination, file) in POD_FILES {
         let source = sandbox.directory.join(file);
         if !asked(destination) {
-            mounts.push(mount(destination, "bind", source, &["rbind", "rprivate", pod_file_access])?);
+            mounts.push(bind(destination, source, "rprivate", pod_file_access)?);
         }
     }
     if let Some((destination, source)) = input.termination_message {
-        mounts.push(mount(destination, "bind", source, &["rbind", "rprivate", "rw"])?);
+        mounts.push(bind(destination, source, "rprivate", None)?);
     }
 
     // A parent directory must be mounted before the mounts inside it.
@@ -115,11 +126,11 @@ pub fn container(input: &ContainerInput<'_>) -> Result<Vec<Mount>, Error> {
             MountPropagation::Bidirectional => "rshared",
         };
         let access = match (one.read_only, one.recursive_read_only) {
-            (true, true) => "rro",
-            (true, false) => "ro",
-            (false, _) => "rw",
+            (true, true) => Some("rro"),
+            (true, false) => Some("ro"),
+            (false, _) => None,
         };
-        mounts.push(mount(&one.destination, "bind", &one.source, &["rbind", propagation, access])?);
+        mounts.push(bind(&one.destination, &one.source, propagation, access)?);
     }
     Ok(mounts)
 }
