@@ -14,6 +14,7 @@ use containerd_client::services::v1::images_client::ImagesClient;
 use containerd_client::services::v1::introspection_client::IntrospectionClient;
 use containerd_client::services::v1::leases_client::LeasesClient;
 use containerd_client::services::v1::namespaces_client::NamespacesClient;
+use containerd_client::services::v1::sandbox::store_client::StoreClient;
 use containerd_client::services::v1::snapshots::snapshots_client::SnapshotsClient;
 use containerd_client::services::v1::tasks_client::TasksClient;
 use containerd_client::services::v1::version_client::VersionClient;
@@ -113,6 +114,7 @@ impl Containerd {
     service!(introspection, IntrospectionClient);
     service!(leases, LeasesClient);
     service!(namespaces, NamespacesClient);
+    service!(sandboxes, StoreClient);
     service!(snapshots, SnapshotsClient);
     service!(tasks, TasksClient);
     service!(version, VersionClient);

@@ -8,6 +8,7 @@
 mod connection;
 pub mod content;
 pub mod error;
+mod kept_shims;
 
 pub use connection::*;
 pub use error::Error;

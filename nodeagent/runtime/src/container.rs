@@ -234,6 +234,7 @@ impl Runtime {
         self.discard_files(id).await?;
         let delete = DeleteContainerRequest { id: id.to_string() };
         missing_is_fine(self.inner.containerd.containers().delete(delete).await, "removing container")?;
+        self.release_shim(id).await;
         logs::remove_streams(&self.inner.options, id)?;
         logs::unlink(&self.inner.options, id, &row.record).map_err(Error::io("removing the log's link of", id))?;
         if let Some(file) = &row.record.termination_message_file {

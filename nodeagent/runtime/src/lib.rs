@@ -29,6 +29,7 @@ mod gvisor;
 pub mod handlers;
 mod image_volumes;
 mod inspection;
+mod kept_shims;
 mod loggers;
 mod logs;
 mod memory;
@@ -62,6 +63,7 @@ mod volatile;
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 #[doc(hidden)]
 pub use counts::disk_path;
@@ -119,6 +121,8 @@ struct Inner {
     logger: PathBuf,
     table: table::Table,
     shims: shims::Shims,
+    /// Whether the containerd that runs now takes the records of [`kept_shims`].
+    can_keep_shims: AtomicBool,
     /// Where the pods' addresses have to be; empty where the network's plugins alone know.
     pod_subnets: Mutex<Vec<IpNet>>,
     /// The node's podCIDRs, whoever gives out the addresses.
@@ -162,6 +166,7 @@ impl Runtime {
             logger: logs::install_logger(&options.data_dir)?,
             table: table::Table::default(),
             shims: shims::Shims::default(),
+            can_keep_shims: AtomicBool::new(false),
             pod_subnets: Mutex::default(),
             pod_cidrs: Mutex::default(),
             prefers_ipv6: node_ip.is_ipv6(),

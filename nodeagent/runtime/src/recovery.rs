@@ -11,7 +11,7 @@ use nodeagent_containerd::{failed, no_response};
 use super::record::{KIND, Record, SANDBOX, SandboxRecord, exit_of};
 use super::shims::{Need, Silence};
 use super::table::Row;
-use super::{ContainerState, Error, Runtime, container, image_volumes, pinning};
+use super::{ContainerState, Error, Runtime, container, image_volumes, logs, pinning};
 
 const PARALLEL_RECOVERIES: usize = 16;
 
@@ -25,6 +25,7 @@ impl Runtime {
         let stored = listed.map_err(failed("listing containers"))?.into_inner().containers;
         known.extend(self.inner.table.ids());
         self.adopt(stored.iter().filter(|one| !known.contains(&one.id)));
+        self.sync_kept_shims().await?;
 
         for one in stored.iter().filter(|one| exit_of(one).is_none()) {
             // The container ended while containerd could not be written to.
@@ -44,6 +45,10 @@ impl Runtime {
                 Some(Record::Container(record)) => {
                     let mut container = container::from_record(&one.id, &record);
                     container.state = exit_of(one).map_or(ContainerState::Created, ContainerState::Exited);
+                    // An interrupted start may have left a shim that containerd does not know.
+                    if logs::unstarted_mark(&self.inner.options, &one.id).exists() {
+                        self.inner.shims.distrust(&one.id);
+                    }
                     self.inner.table.put(Row::new(container, record));
                 }
                 None => with_unknown_containers.extend(one.labels.get(SANDBOX)),
@@ -61,6 +66,9 @@ impl Runtime {
         // Without an address, or the file that is written last, it was never finished: it is to be made anew.
         let has_files = fs::exists(record.directory.join("resolv.conf")).unwrap_or(true);
         found.ready = has_files && (record.host_network || !found.ips.is_empty());
+        if !found.ready && !record.pinned {
+            self.inner.shims.distrust(id);
+        }
         self.inner.table.put_sandbox(found);
     }
 
@@ -107,7 +115,7 @@ impl Runtime {
         }
         for name in names_in(&inner.options.state_dir.join("io")) {
             if inner.table.row(&name).is_none() && !name.starts_with("exec-") {
-                super::logs::remove_streams(&inner.options, &name)?;
+                logs::remove_streams(&inner.options, &name)?;
             }
         }
         for name in names_in(&self.shifted_mounts()) {

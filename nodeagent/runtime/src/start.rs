@@ -58,7 +58,10 @@ impl Runtime {
         if row.container.is_running() {
             return Ok(row.container);
         }
-        let started = match self.through_shim(id, Need::Response, self.create_task(id, &row.record)).await {
+        // Side by side, so that the start does not wait for containerd's disk.
+        let creation = self.through_shim(id, Need::Response, self.create_task(id, &row.record));
+        let (created, kept) = tokio::join!(creation, self.keep_shim(id, &row.record));
+        let started = match kept.and(created) {
             Ok((pid, _streams)) => {
                 if let Err(reason) = gate() {
                     return self.remove_container(id).await.and(Err(Error::Oci(reason)));

@@ -9,6 +9,7 @@ use nodeagent_containerd::error::is_inconclusive;
 use nodeagent_containerd::{QUICK_TIMEOUT, missing_is_fine};
 use tonic::Code;
 
+use super::handlers::Handler;
 use super::shims::{Need, Silence};
 use super::table::Row;
 use super::{ContainerState, Error, Exit, Runtime, events, logs, oci, pinning, processes};
@@ -17,9 +18,15 @@ use super::{ContainerState, Error, Exit, Runtime, events, logs, oci, pinning, pr
 const SETTLE_WAIT: Duration = Duration::from_secs(10);
 /// How often the deletion of a containerd task is tried while the task is still exiting.
 const DELETE_ATTEMPTS: u32 = 5;
+/// What runc says to the start of a container that runs.
+const ALREADY_STARTED: &str = "already running";
+/// The name of a container's first process until runc executes the container's command in it.
+const RUNC_INIT: &str = "runc:[2:INIT]";
 
 enum TaskState {
-    Created,
+    Created {
+        pid: u32,
+    },
     Running {
         pid: u32,
     },
@@ -47,7 +54,7 @@ impl Runtime {
             }
         };
         match task.status() {
-            Status::Created => TaskState::Created,
+            Status::Created => TaskState::Created { pid: task.pid },
             Status::Running | Status::Paused | Status::Pausing => TaskState::Running { pid: task.pid },
             Status::Stopped => TaskState::Stopped {
                 exit_code: task.exit_status as i32,
@@ -87,7 +94,7 @@ impl Runtime {
             // It may have been on its way up, and be ready by now.
             _ if !sandbox.ready => {}
             TaskState::Running { pid } => note_pid(pid),
-            TaskState::Created | TaskState::Stopped { .. } => self.sandbox_ended(id),
+            TaskState::Created { .. } | TaskState::Stopped { .. } => self.sandbox_ended(id),
             TaskState::Absent => {
                 self.inner.shims.distrust(id);
                 self.sandbox_ended(id);
@@ -114,9 +121,14 @@ impl Runtime {
                 self.count_as_running(&row, row.container.pid);
                 wait_a_while(async move { runtime.task_ended(&ended, exit_code, finished_at).await }).await;
             }
-            TaskState::Created if row.container.is_running() => return self.repeat_start(&row).await,
+            TaskState::Created { .. } if row.container.is_running() => return self.repeat_start(&row).await,
+            // A shim that loses containerd kills `runc start`, and may not notice that the container runs already.
+            TaskState::Created { pid } if Handler::of_record(&row.record.runtime).is_runc() && has_left_runc(pid) => {
+                self.count_as_running(&row, pid);
+                return self.repeat_start(&row).await;
+            }
             // It never ran: whoever made it starts or replaces it.
-            TaskState::Created => {}
+            TaskState::Created { .. } => {}
             // It may have run, and nobody can say how it ended.
             TaskState::Absent => {
                 self.inner.shims.distrust(&self.shim_of(id));
@@ -159,7 +171,8 @@ impl Runtime {
             Ok(_) => {}
             Err(status) if is_inconclusive(&status) => return Err(Silence::Shim),
             // The first request has arrived after all.
-            Err(_) if !matches!(self.task_state(&row.container.id).await, TaskState::Created) => {}
+            Err(status) if status.message().contains(ALREADY_STARTED) => {}
+            Err(_) if !matches!(self.task_state(&row.container.id).await, TaskState::Created { .. }) => {}
             Err(status) => {
                 tracing::warn!(container = row.container.id, %status, "cannot start a container; killing it");
                 self.kill_remains(row).await;
@@ -196,6 +209,10 @@ impl Runtime {
         }
         Ok(())
     }
+}
+
+fn has_left_runc(pid: u32) -> bool {
+    processes::name(pid).is_some_and(|name| name != RUNC_INIT)
 }
 
 async fn wait_a_while(work: impl Future<Output = ()> + Send + 'static) {

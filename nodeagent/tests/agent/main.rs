@@ -5,6 +5,7 @@ mod hangs;
 mod pinning;
 mod private_layers;
 mod released;
+mod restarts;
 mod runtime;
 mod support;
 mod ways;

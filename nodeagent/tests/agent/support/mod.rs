@@ -85,7 +85,10 @@ impl Node {
 
     pub fn start_containerd(&mut self) {
         let log = fs::File::options().create(true).append(true).open(self.path("containerd.log")).expect("log");
+        // A test may put its own shim or runc first.
+        let path = format!("{}:{}", self.path("bin").display(), std::env::var("PATH").expect("PATH"));
         let child = Command::new("containerd")
+            .env("PATH", path)
             .arg("--config")
             .arg(self.path("containerd.toml"))
             .stdin(Stdio::null())

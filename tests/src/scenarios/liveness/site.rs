@@ -10,7 +10,7 @@ use serde_json::json;
 use crate::harness::{Network, Result, Shape, catching, eventually, on_a_machine_of_its_own, run, with_flock};
 use crate::scenarios::World;
 
-const IMAGE: &str = "keelson.test/flock:1";
+pub const IMAGE: &str = "keelson.test/flock:1";
 /// Each container holds a lock that is named after its pod. The kernel frees it only when the container's last process has ended.
 const SCRIPT: &str =
     "exec 9>>/locks/$HOSTNAME; flock -n 9 || echo $HOSTNAME >>/locks/twice; trap exit TERM; sleep 1d & wait";
@@ -50,7 +50,7 @@ impl Site {
         self.until_healthy().map(drop)
     }
 
-    fn locks(&self) -> PathBuf {
+    pub fn locks(&self) -> PathBuf {
         self.world.cluster.root().join("locks")
     }
 
@@ -102,7 +102,7 @@ impl Site {
     }
 }
 
-fn matching(command: &str) -> Result<Vec<i32>> {
+pub fn matching(command: &str) -> Result<Vec<i32>> {
     Ok(run("pgrep", &["--full", command], None)?.stdout.lines().flat_map(str::parse).collect())
 }
 
