@@ -113,6 +113,7 @@ async fn stop_containers(layout: &Layout, cluster: &Cluster, facts: &plan::Facts
 async fn remove_kernel_state(layout: &Layout, cluster: &Cluster) -> Result<()> {
     machine::wireguard::remove(layout, cluster).await?;
     network::remove(cluster).await?;
+    machine::udev::remove_rule(cluster.slot)?;
     mounts::unmount(|table| in_the_way(layout, table))?;
     for node in cluster.node_names() {
         remove_group(&cluster.cgroup_root(&node));

@@ -79,6 +79,10 @@ async fn supervise(layout: Layout) -> Result<()> {
         if !cluster.is_trial {
             running_chores.get_or_insert_with(|| keelson_process::spawn(chores(layout.clone(), cluster.clone())));
         }
+        let has_pods = !cluster.is_trial && !cluster.is_witness;
+        if has_pods && let Err(error) = machine::udev::hide_block_volumes(cluster.slot) {
+            tracing::warn!(%error, "udev may examine what pods write to block volumes");
+        }
         end_unplanned(&layout, &cluster, &facts).await;
         let (stage, stages) = watch::channel(None::<Stage>);
         let tasks: Vec<_> = plan::processes(&cluster, &layout, &facts)
@@ -88,7 +92,6 @@ async fn supervise(layout: Layout) -> Result<()> {
         let own = (layout.clone(), cluster.clone(), facts.clone());
         let listener = move || listener::serve(own.0.clone(), own.1.clone(), own.2.clone());
         let listener = keelson_process::spawn(async move { supervised!("join-listener", listener()).await });
-        let has_pods = !cluster.is_trial && !cluster.is_witness;
         let address = plan::host_address(&cluster, &facts);
         let stop = tokio::select! {
             _ = terminate.recv() => true,

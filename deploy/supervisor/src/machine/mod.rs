@@ -11,6 +11,7 @@ mod path;
 mod routes;
 #[doc(hidden)]
 pub mod standard_paths;
+pub mod udev;
 pub mod wireguard;
 
 use std::path::{Path, PathBuf};
