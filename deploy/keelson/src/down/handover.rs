@@ -21,8 +21,8 @@ use crate::volume::claims::UNFINISHED;
 use crate::volume::moves::{Moves, bound_claim, claims_of};
 
 const POLL: Duration = Duration::from_millis(200);
-/// The other machines may have stopped already.
-const API_TIMEOUT: Duration = Duration::from_secs(5);
+/// The other machines may have stopped already. But a slow machine is at its busiest while it shuts down, and to give up loses writes.
+const API_TIMEOUT: Duration = Duration::from_secs(20);
 /// A handover may take this long before its pods' grace period, and again after it.
 const STEP_TIMEOUT: Duration = Duration::from_secs(30);
 
