@@ -12,6 +12,8 @@ use crate::scenarios::{self, World};
 const MAX_SECOND_TRIES: usize = 3;
 /// The component tests that run containers.
 const RUNTIME_TESTS: &str = "--filterset=binary_id(nodeagent::agent) & not test(/^(released|ways)::/)";
+/// Those of them that fit into the default's minute.
+const QUICK_RUNTIME_TESTS: &str = "--filterset=binary_id(nodeagent::agent) & test(/^(pinning|restarts|runtime)::/)";
 
 #[derive(PartialEq)]
 pub enum Selection<'a> {
@@ -95,17 +97,18 @@ impl Plan {
         let scenarios = scenarios::all();
         let is_about_containerd = |name: &str| name.contains("containerd");
         match selection {
-            Selection::Quick | Selection::Named(_) => return,
+            Selection::Quick | Selection::Named(_) => {}
             Selection::Default => {
                 let chosen = scenarios.iter().filter(|it| is_about_containerd(it.name) && !it.is_slow);
                 self.scenarios_on_containerd_2 = jobs(chosen);
+                self.nextest_on_containerd_2 = Some(QUICK_RUNTIME_TESTS);
             }
             Selection::All => {
                 let chosen = scenarios.iter().filter(|it| is_about_containerd(it.name) || it.name.starts_with("pods-"));
                 self.scenarios_on_containerd_2 = std::mem::replace(&mut self.scenarios, jobs(chosen));
+                self.nextest_on_containerd_2 = Some(RUNTIME_TESTS);
             }
         }
-        self.nextest_on_containerd_2 = Some(RUNTIME_TESTS);
     }
 }
 
