@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
-use keelson_cli::{Error, Result, say};
+use keelson_cli::{Error, Result, output, say};
 use keelson_process::{Stamps, next_poll};
 use rand::seq::SliceRandom;
 use tokio::sync::watch;
@@ -43,8 +43,13 @@ pub fn check(layout: &Layout, cluster: &Cluster) -> Result<()> {
     if (begins..ends).contains(&now) {
         return Ok(());
     }
-    Err(Error::new(format!("this node's certificate is valid from {begins} to {ends}, and the clock says {now:.0}"))
-        .hint("set the clock; if it is right, join again with a new token"))
+    let problem = format!("this node's certificate is valid from {begins} to {ends}, and the clock says {now:.0}");
+    if cluster.is_autonomous() {
+        // A machine without a battery gets the time through the uplink that it has to boot without.
+        output::warn(format_args!("Warning: {problem}. Until the two fit, the node runs the pods that it had."));
+        return Ok(());
+    }
+    Err(Error::new(problem).hint("set the clock; if it is right, join again with a new token"))
 }
 
 /// The supervisor's part; never returns.
