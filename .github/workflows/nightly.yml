@@ -49,6 +49,19 @@ jobs:
         with:
           arguments: ${{ matrix.scenarios }}
 
+  guests:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 240
+    steps:
+      # One scenario builds the last release from the history.
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0
+          persist-credentials: false
+      - uses: ./.github/actions/test
+        with:
+          arguments: guests
+
   # Advisories appear without any change here.
   dependencies:
     uses: ./.github/workflows/dependencies.yml
