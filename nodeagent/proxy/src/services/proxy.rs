@@ -15,7 +15,7 @@ use keelson_client::informer::{Event, Informer, InformerOptions};
 use keelson_client::{ObjectKey, key_of};
 use keelson_nftables::{IpVersion, Monitor};
 use keelson_process::health::HealthCheck;
-use keelson_process::{Backoff, BoxError};
+use keelson_process::{Backoff, BoxError, next_poll};
 use tokio::io::unix::AsyncFd;
 use tokio::time::Instant;
 
@@ -35,6 +35,9 @@ use crate::context::{API, Context, SERVICE, service_of};
 /// Services of one batch at most. The others are served next, so nobody waits long for one of many.
 const BATCH: usize = 1000;
 const RETRY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(30));
+/// How often a node without an API server checks for the pods' bridge. After a boot, its cached endpoints are there before that
+/// bridge, and no event follows.
+const BRIDGE_POLL: Duration = Duration::from_secs(2);
 const ZONE: &str = "topology.kubernetes.io/zone";
 
 /// Runs until the process stops.
@@ -190,6 +193,9 @@ impl Proxy {
                 Some(event) = pods.next() => self.follow_pods(&[event]),
                 Some(_) = pools.next() => self.follow_pools(),
                 () = self.exposure.due() => self.exposure.read_kernel().await,
+                () = next_poll(BRIDGE_POLL), if self.context.client.is_offline() => {
+                    self.tables.iter_mut().for_each(Tables::follow_bridge);
+                }
                 () = until(self.retry) => self.write_all().await?,
                 changed = self.others_wrote() => if changed? && self.retry.is_none() {
                     tracing::info!("another process changed the nftables tables of Services, restoring them");

@@ -47,11 +47,16 @@ impl Tables {
         self.kernels.iter_mut().for_each(|kernel| kernel.set_ranges(ranges));
     }
 
+    /// Catches up with a bridge that has appeared or changed since the last [`Tables::apply`].
+    pub fn follow_bridge(&mut self) {
+        self.same_bridge.ensure(&mut self.connection);
+    }
+
     pub fn apply(&mut self, work: Work) -> Result<(), Error> {
         if matches!(work, Work::All(_)) {
             self.same_bridge.forget();
         }
-        self.same_bridge.ensure(&mut self.connection);
+        self.follow_bridge();
         let changed = match work {
             Work::All(routes) => {
                 for kernel in &mut self.kernels {
