@@ -13,8 +13,9 @@ join firewalld worker
 for name in ufw firewalld; do
     pod on-$name $name
     pod host-$name $name 'hostNetwork: true' 'ports: [{containerPort: 8080}]'
-    kubectl expose pod {on,host}-$name --port=8080
+    kubectl expose pod on-$name --port=8080
 done
+kubectl expose pod host-ufw --port=8080
 await_pods {on,host}-{ufw,firewalld}
 
 step "On firewalld's machine, doctor names the command that lets pods through"
