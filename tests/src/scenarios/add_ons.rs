@@ -54,7 +54,8 @@ pub fn standard_paths(world: &World) -> Result<()> {
              -H content-type:application/grpc --data-binary @- http://localhost/runtime.v1.{method} | grep -ac {text}"
         ))?;
     }
-    let containers = on_the_machine("ctr --address run/containerd/containerd.sock --namespace k8s.io containers list")?;
+    let containers =
+        on_the_machine("ctr --address $PWD/run/containerd/containerd.sock --namespace k8s.io containers list")?;
     assert!(containers.contains(namespace.trim_start_matches("cni-")), "{containers}");
 
     kubectl.run("delete pod add-on")?;
