@@ -60,7 +60,7 @@ companion() {
         while :; do sleep 1d & wait; done' companion "$1" "$(dirname "${BASH_SOURCE[0]}")/.." &
     eventually test -e "$TMPDIR/$1/booted"
     pgrep --parent $! >"$TMPDIR/$1/pid"
-    ip link add "$1" up master switch type veth peer name eth0 netns "$(<"$TMPDIR/$1/pid")"
+    ip link add name "$1" up master switch type veth peer name eth0 netns "$(<"$TMPDIR/$1/pid")"
     on "$1" ip -batch - <<END
 link set lo up
 link set eth0 up
@@ -77,8 +77,8 @@ guest() {
     local base=${BASE:-$SUPPLIES.installed} format=qcow2
     [ "$base" != "$IMAGE/disk" ] || format=raw
     qemu-img create -q -f qcow2 -b "$base" -F $format "$TMPDIR/$1/disk"
-    ip tuntap add "$1" mode tap
-    ip link set "$1" up master switch
+    ip tuntap add dev "$1" mode tap
+    ip link set dev "$1" up master switch
     power_on "$@"
 }
 
