@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
-use keelson_mesh::{DEVICE, PORT};
+use keelson_mesh::{DEVICE, PORT, carried};
 use keelson_nftables::dump::{self, Fingerprint};
-use keelson_nftables::fields::{Base, ct, meta, th};
+use keelson_nftables::fields::{Base, ct, fib, meta, th};
 use keelson_nftables::{
     Batch, Chain, Data, Element, Error, Field, Hook, IpVersion, Reject, Rule, Set, Table, Verdict, priority,
 };
@@ -22,6 +22,8 @@ const UDP: u8 = libc::IPPROTO_UDP as u8;
 /// `ct direction`
 const DIRECTION: Field = Field::Connection { key: 1, length: 1, direction: None };
 const REPLY: u8 = 1;
+/// `meta iiftype`
+const ARRIVAL_LINK_TYPE: Field = Field::Meta { key: 8, length: 2 };
 const START_OF_UDP_PAYLOAD: Field = Field::Payload { base: Base::Transport, offset: 8, length: MAGIC.len() as u32 };
 /// A chain with this priority runs after those of firewalls, and after source NAT.
 const LAST: i32 = 300;
@@ -44,6 +46,7 @@ pub struct Filter {
 #[derive(PartialEq, Eq)]
 struct Content {
     own_subnet: IpNet,
+    services: Vec<IpNet>,
     nodes: BTreeSet<Data>,
 }
 
@@ -67,9 +70,15 @@ impl Filter {
     }
 
     /// Writes the table if its content is to change, or if somebody else has changed it.
-    pub fn apply(&mut self, own_subnets: &[IpNet], nodes: impl Iterator<Item = IpAddr>) -> Result<(), Error> {
+    pub fn apply(
+        &mut self,
+        own_subnets: &[IpNet],
+        services: &[IpNet],
+        nodes: impl Iterator<Item = IpAddr>,
+    ) -> Result<(), Error> {
         let content = Content {
             own_subnet: own_subnets.iter().copied().find(|subnet| self.version.has(subnet.addr())).unwrap_or(self.pods),
+            services: services.iter().copied().filter(|range| self.version.has(range.addr())).collect(),
             nodes: nodes.filter(|address| self.version.has(*address)).map(Data::from).collect(),
         };
         let generation = dump::generation()?;
@@ -101,6 +110,7 @@ impl Filter {
         let probe_out = udp().is(th::SPORT, self.probe_port);
         for (chain, rules) in [
             (Chain::filter("arriving", Hook::Prerouting, priority::MANGLE), self.arriving()),
+            (Chain::filter("neighbors", Hook::Prerouting, priority::MANGLE), self.neighbors(&content.services)),
             (Chain::filter("steer-forwarded", Hook::Prerouting, after_dnat), self.steering()),
             (Chain::route("steer-local", after_dnat), self.local_steering()),
             (Chain::filter("forward", Hook::Forward, priority::FILTER), self.forward()),
@@ -126,6 +136,11 @@ impl Filter {
         inner.into_iter().fold(Rule::new().within(address, self.pods), |rule, name| rule.is_not(interface, name))
     }
 
+    /// Matches a packet with this mark on its way to another node's own address.
+    fn marked(&self, mark: u32) -> Rule {
+        Rule::new().has(meta::MARK, mark).among(&[self.version.destination()], &self.nodes)
+    }
+
     /// Nobody on the wire can pose as a pod. From its own address, a peer can only reply to what came through the tunnel.
     fn arriving(&self) -> Vec<Rule> {
         let from_a_node = || on_device(meta::IIFNAME).outside(self.version.source(), self.pods);
@@ -134,6 +149,22 @@ impl Filter {
             from_a_node().outside(self.version.destination(), self.pods),
             from_a_node().lacks(ct::STATE, ct::ESTABLISHED | ct::RELATED),
         ])
+    }
+
+    /// A neighbor cannot route connections to pods or cluster IPs through this node. A VPN's device has no neighbors, and is let through.
+    ///
+    /// The machine's own addresses stay open, in case a range overlaps its site's network. The cluster DNS has such an address, but its
+    /// queries are not tracked.
+    fn neighbors(&self, services: &[IpNet]) -> Vec<Rule> {
+        let on_the_link = Rule::new()
+            .is(ARRIVAL_LINK_TYPE, Data::bytes(&libc::ARPHRD_ETHER.to_ne_bytes()))
+            .is_not(meta::IIFNAME, Data::interface(&self.bridge));
+        let unasked = |range: &IpNet| {
+            let rule = on_the_link.clone().within(self.version.destination(), *range);
+            let routed = rule.clone().has(ct::STATE, ct::NEW | ct::INVALID);
+            [routed.is_not(fib::DADDR_TYPE, Data::number(fib::LOCAL)), rule.has(ct::STATE, ct::UNTRACKED)]
+        };
+        dropping(services.iter().chain([&self.pods]).flat_map(unasked))
     }
 
     /// Marks what pods and Services send to other nodes' own addresses: to node ports, host ports and hostNetwork pods.
@@ -148,10 +179,12 @@ impl Filter {
         ]
     }
 
-    /// An agent behind NAT fetches images and volumes from other agents, whose addresses may be private or closed to the internet.
+    /// Also marks what Keelson's processes [carry](carried) to other nodes' own addresses, at any port. An agent behind NAT fetches images
+    /// and volumes from other agents, whose addresses may be private or closed to the internet.
     fn local_steering(&self) -> Vec<Rule> {
+        let carried = self.marked(carried::MARK).set_bits(meta::MARK, MARK);
         let to_agents = self.is_behind_nat.then(|| to_tcp_port(AGENT_PORT).set_bits(meta::MARK, MARK));
-        self.steering().into_iter().chain(to_agents).collect()
+        [carried].into_iter().chain(self.steering()).chain(to_agents).collect()
     }
 
     /// A peer reaches this node, its pods and its Services, but not the network around it. Nor can that network route into the tunnel.
@@ -166,11 +199,14 @@ impl Filter {
 
     fn output(&self) -> Vec<Rule> {
         let through_itself = on_device(meta::OIFNAME).is(meta::L4PROTO, UDP).is(th::SPORT, PORT);
-        // Peers drop the connections that the node opened before encryption was on. A reset spares the API server a webhook's timeout.
-        let from_the_node = on_device(meta::OIFNAME).is(meta::L4PROTO, TCP).outside(self.version.source(), self.pods);
-        let outdated =
-            from_the_node.is_not(DIRECTION, REPLY).has(ct::STATE, ct::ESTABLISHED).lacks(ct::STATUS, ct::SNAT);
-        vec![through_itself.verdict(Verdict::Drop), outdated.reject(Reject::TcpReset)]
+        // Peers drop the connections that the node opened before encryption was on. A reset spares the API server a webhook's timeout,
+        // and the gateway that of a request. In this hook, a steered packet still shows the interface of its first route.
+        let outdated = |into_tunnel: Rule| {
+            let from_the_node = into_tunnel.is(meta::L4PROTO, TCP).outside(self.version.source(), self.pods);
+            let established = from_the_node.is_not(DIRECTION, REPLY).has(ct::STATE, ct::ESTABLISHED);
+            established.lacks(ct::STATUS, ct::SNAT).reject(Reject::TcpReset)
+        };
+        vec![through_itself.verdict(Verdict::Drop), outdated(on_device(meta::OIFNAME)), outdated(self.marked(MARK))]
     }
 
     /// Peers accept only this node's pod CIDR as a source. What a node port passes on for a peer has to return through this node.
@@ -181,9 +217,10 @@ impl Filter {
 
     /// Nothing leaves unencrypted, whatever a VPN or a DHCP server has done to the routes.
     fn leaving(&self) -> Vec<Rule> {
-        let steered = Rule::new().has(meta::MARK, MARK).among(&[self.version.destination()], &self.nodes);
-        let astray =
-            steered.is_not(meta::OIFNAME, Data::interface(DEVICE)).is_not(meta::OIFNAME, Data::interface("lo"));
+        let astray = self
+            .marked(MARK)
+            .is_not(meta::OIFNAME, Data::interface(DEVICE))
+            .is_not(meta::OIFNAME, Data::interface("lo"));
         dropping([self.exposed(self.version.destination(), meta::OIFNAME), astray])
     }
 }

@@ -3,33 +3,14 @@
 //! A new key is published first. The node uses it once its own watch shows it, which is when the peers see it too. So a node that
 //! cannot reach the API keeps the key that its peers know.
 
-use base64::prelude::{BASE64_STANDARD, Engine as _};
 use gotatun::x25519;
+use keelson_mesh::PublicKey;
 use nix::time::ClockId;
 use serde::{Deserialize, Serialize};
 
 const LIFETIME_SECONDS: i64 = 7 * 24 * 3600;
 /// WireGuard retries a handshake after five seconds, so a smaller step of the clock does no harm.
 const TOLERATED_STEP_SECONDS: i64 = 5;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
-pub struct PublicKey(pub [u8; 32]);
-
-impl TryFrom<String> for PublicKey {
-    type Error = &'static str;
-
-    fn try_from(text: String) -> Result<Self, Self::Error> {
-        let bytes = BASE64_STANDARD.decode(text).ok().and_then(|bytes| bytes.try_into().ok());
-        bytes.map(PublicKey).ok_or("expected 32 bytes in base64")
-    }
-}
-
-impl From<PublicKey> for String {
-    fn from(key: PublicKey) -> String {
-        BASE64_STANDARD.encode(key.0)
-    }
-}
 
 /// It has no `Debug`, so that no log can show it.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]

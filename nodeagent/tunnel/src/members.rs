@@ -8,28 +8,15 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
-use keelson_mesh::{ANNOTATION, is_overlay_address};
+use keelson_mesh::{ANNOTATION, Announcement, PublicKey, is_overlay_address};
 use serde::{Deserialize, Serialize};
-
-use crate::keys::PublicKey;
 
 const SERVER_LABEL: &str = "node-role.kubernetes.io/control-plane";
 /// A node needs one address of each family. The rest of a longer list is ignored.
 const MAX_ADDRESSES: usize = 4;
 
-/// The value of a Node's annotation.
-#[derive(PartialEq, Eq, Serialize, Deserialize)]
-pub struct Announcement {
-    pub key: PublicKey,
-    /// Peers try these before the node's own addresses.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub endpoints: Vec<IpAddr>,
-}
-
-impl Announcement {
-    pub fn of(node: &Node) -> Option<Announcement> {
-        serde_json::from_str(node.metadata.annotations.as_ref()?.get(ANNOTATION)?).ok()
-    }
+pub fn announcement_of(node: &Node) -> Option<Announcement> {
+    Announcement::parse(node.metadata.annotations.as_ref()?.get(ANNOTATION)?)
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,7 +44,7 @@ impl Member {
         let usable = |all: Vec<IpAddr>| all.into_iter().filter(|ip| is_usable(*ip, pods)).take(MAX_ADDRESSES);
         let (overlay, addresses): (Vec<_>, Vec<_>) =
             usable(keelson_client::cloud::node_ips(node)).partition(|ip| is_overlay_address(name, *ip));
-        let (key, endpoints) = Announcement::of(node).map(|it| (it.key, it.endpoints)).unzip();
+        let (key, endpoints) = announcement_of(node).map(|it| (it.key, it.endpoints)).unzip();
         let subnets = node.spec.iter().flat_map(|spec| spec.pod_cidrs.iter().flatten());
         let subnets = subnets.filter_map(|text| Some(text.parse::<IpNet>().ok()?.trunc()));
         Member {
@@ -83,7 +70,8 @@ fn is_usable(address: IpAddr, pods: &[IpNet]) -> bool {
     !is_special && pods.iter().any(|range| range.addr().is_ipv4() == address.is_ipv4() && !range.contains(&address))
 }
 
-/// Where members claim the same key or overlapping networks, a server keeps its claim, and else the older Node.
+/// Where members claim the same key or overlapping networks, a server keeps its claim, and else the older Node. The API server lets no
+/// node publish a key that another one has, so only an administrator's edit leads to the first.
 pub fn without_conflicts(mut members: Members) -> Members {
     let mut by_rank = Vec::from_iter(members.values_mut());
     by_rank.sort_by_key(|member| (!member.is_server, member.created));

@@ -1,4 +1,4 @@
-//! Follows the cluster's Nodes, and publishes this node's key and endpoints.
+//! Follows the cluster's Nodes and ServiceCIDRs, and publishes this node's key and endpoints.
 //!
 //! What it knows is also kept in the runtime directory, so that a restarted process needs no API server. A reboot forgets it, and so
 //! no private key reaches a disk, a backup or a cloned machine. Only an autonomous node has a second copy, in its offline cache.
@@ -7,11 +7,13 @@ use std::net::{IpAddr, UdpSocket};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use ipnet::IpNet;
 use k8s_openapi::api::core::v1::{Node, NodeStatus};
+use k8s_openapi::api::networking::v1::ServiceCIDR;
 use keelson_client::informer::{Event, Informer, InformerOptions};
 use keelson_client::{Client, Patch};
 use keelson_files::{Durability, Durable, Volatile};
-use keelson_mesh::{ANNOTATION, PORT};
+use keelson_mesh::{ANNOTATION, Announcement, PORT};
 use keelson_process::{BoxError, Shutdown, next_poll};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -19,11 +21,11 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 use crate::keys::{Clocks, Keys};
-use crate::members::{Announcement, Member, Members, without_conflicts};
+use crate::members::{Member, Members, announcement_of, without_conflicts};
 use crate::options::Options;
 use crate::probe::any_address;
 
-/// The clock and the machine's address are checked this often, and the Node is patched no more often.
+/// The clock, the machine's address and the ServiceCIDRs are checked this often, and the Node is patched no more often.
 const PERIOD: Duration = Duration::from_secs(2);
 const TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -32,12 +34,16 @@ pub struct View {
     pub keys: Keys,
     pub own: Member,
     pub others: Members,
+    /// The ranges of cluster IPs.
+    #[serde(default)]
+    pub services: Vec<IpNet>,
 }
 
 pub struct Membership<'a> {
     options: &'a Options,
     client: Client,
     nodes: Informer<Node>,
+    ranges: Informer<ServiceCIDR>,
     /// These are the members as their Nodes describe them, with any conflicts.
     claimed: Members,
     view: View,
@@ -55,7 +61,9 @@ impl<'a> Membership<'a> {
             view_files(options).find_map(|(_, file)| serde_json::from_slice(&keelson_files::read(&file).ok()?).ok());
         publisher.send_replace(saved.clone());
         let nodes = Informer::start(&client, InformerOptions::default().transform(trim), shutdown);
-        Membership { options, client, nodes, claimed: Members::new(), view: saved.unwrap_or_default(), publisher }
+        let ranges = Informer::start(&client, InformerOptions::default(), shutdown);
+        let view = saved.unwrap_or_default();
+        Membership { options, client, nodes, ranges, claimed: Members::new(), view, publisher }
     }
 
     pub async fn follow(&mut self) -> Result<(), BoxError> {
@@ -68,6 +76,7 @@ impl<'a> Membership<'a> {
             if has_changed {
                 self.read_members();
             }
+            has_changed |= self.read_ranges();
             let keys_before = self.view.keys.clone();
             let announcement = self.pending_announcement();
             if has_changed || keys_before != self.view.keys {
@@ -110,6 +119,14 @@ impl<'a> Membership<'a> {
         self.view.others = members;
     }
 
+    /// Returns whether the ranges have changed. The saved ones hold until the API server has listed them.
+    fn read_ranges(&mut self) -> bool {
+        let mut ranges =
+            Vec::from_iter(self.ranges.store().values().flat_map(|range| keelson_claims::ranges::in_use(range)));
+        ranges.sort();
+        self.ranges.has_synced() && std::mem::replace(&mut self.view.services, ranges) != self.view.services
+    }
+
     fn share_view(&self) -> Result<(), BoxError> {
         for (durability, file) in view_files(self.options) {
             if let Err(error) = durability.write(&file, &serde_json::to_vec(&self.view)?, 0o600) {
@@ -124,7 +141,7 @@ impl<'a> Membership<'a> {
 
     /// Advances the keys, and returns what the Node should show unless it does so already.
     fn pending_announcement(&mut self) -> Option<Announcement> {
-        let published = Announcement::of(&*self.nodes.get("", &self.options.hostname_override)?);
+        let published = announcement_of(&*self.nodes.get("", &self.options.hostname_override)?);
         let key = self.view.keys.reconcile(published.as_ref().map(|it| it.key), Clocks::now());
         let endpoints = self.options.advertise_address.into_iter().chain(self.site_address()).collect();
         Some(Announcement { key, endpoints }).filter(|wanted| Some(wanted) != published.as_ref())

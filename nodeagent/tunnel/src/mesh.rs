@@ -145,11 +145,11 @@ impl<'a> Mesh<'a> {
     }
 
     async fn sync(&mut self) -> Result<(), BoxError> {
-        let View { own, others, keys } = &self.view;
+        let View { own, others, keys, services } = &self.view;
         for filter in &mut self.filters {
             let addresses = others.values().flat_map(|member| &member.addresses).copied();
             filter
-                .apply(&own.subnets, addresses)
+                .apply(&own.subnets, services, addresses)
                 .map_err(|error| format!("cannot write the tunnel's filter: {error}"))?;
         }
         if Instant::now() >= self.next_repair {

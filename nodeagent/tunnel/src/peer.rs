@@ -5,11 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ipnet::IpNet;
-use keelson_mesh::{PORT, PeerReport, Via, device_address};
+use keelson_mesh::{PORT, PeerReport, PublicKey, Via, device_address};
 use keelson_process::BoxError;
 
 use crate::device::{Device, PeerChange, PeerState};
-use crate::keys::PublicKey;
 use crate::members::Member;
 use crate::path::Path;
 use crate::probe::{Probe, any_address};

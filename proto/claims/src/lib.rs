@@ -11,6 +11,7 @@
 
 pub mod annotations;
 pub mod names;
+pub mod ranges;
 pub mod record;
 pub mod reservations;
 pub mod service;

@@ -1,8 +1,11 @@
-//! The encrypted network between nodes: what the tunnel process, the agent and `keelson` agree on. Internal: nothing here is promised
+//! The encrypted network between nodes: what the tunnel process and the other components agree on. Internal: nothing here is promised
 //! to other programs.
 
 #![doc(hidden)]
 #![forbid(unsafe_code)]
+
+mod announcement;
+pub mod carried;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -12,6 +15,8 @@ use std::path::{Path, PathBuf};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
+
+pub use announcement::{Announcement, PublicKey};
 
 /// The kind of the tunnel process. As the first argument, it makes the agent's binary run that process.
 pub const PROCESS: &str = "tunnel";

@@ -3,9 +3,11 @@
 mod anchors;
 mod building;
 mod commands;
+mod connections;
 mod layout;
 mod links;
 mod modules;
+mod one_way;
 mod public_api;
 mod sandbox;
 mod spec_fields;

@@ -1,6 +1,6 @@
 //! Shipped code writes files through `proto/files`, and says there whether they must outlive a power cut.
 
-use crate::{is_shipped, top, tracked_files};
+use crate::one_way::{self, Exception};
 
 /// What creates, replaces or syncs a file in another way.
 const OTHER_WAYS: [&str; 15] = [
@@ -21,8 +21,7 @@ const OTHER_WAYS: [&str; 15] = [
     "fsync(",
 ];
 
-/// A file, what it may use, and why.
-const EXCEPTIONS: &[(&str, &[&str], &str)] = &[
+const EXCEPTIONS: &[Exception] = &[
     ("apiserver/core/src/audit/rotation.rs", &[".append(true)"], "a log"),
     ("apiserver/history/src/files/archive.rs", &[".sync_data("], "blocks with checksums are appended"),
     ("apiserver/history/src/files/segment.rs", &[".write(true)"], "blocks with checksums are appended"),
@@ -65,41 +64,7 @@ const EXCEPTIONS: &[(&str, &[&str], &str)] = &[
     ("raftstore/src/journal/files.rs", &[".write(true)", ".sync_data("], "frames with checksums are appended"),
 ];
 
-/// The other ways that a source file uses above its tests, with their line numbers.
-fn other_ways(source: &str) -> Vec<(usize, &'static str)> {
-    let code = source.split("#[cfg(test)]\nmod tests {").next().unwrap_or(source);
-    let mut found = Vec::new();
-    for (index, line) in code.lines().enumerate().filter(|(_, line)| !line.trim_start().starts_with("//")) {
-        let imported = line.split_once("fs::{").map_or("", |(_, names)| names).split([',', ' ', '}']);
-        let imported: Vec<String> = imported.map(|name| format!("fs::{name}")).collect();
-        // `SpanFile::create` is not `File::create`.
-        let has = |way: &str| {
-            line.match_indices(way).any(|(at, _)| way.starts_with('.') || !line[..at].ends_with(char::is_alphabetic))
-        };
-        let is_used = |way: &&str| has(way) || imported.iter().any(|name| name == way);
-        found.extend(OTHER_WAYS.into_iter().filter(is_used).map(|way| (index + 1, way)));
-    }
-    found
-}
-
 #[test]
 fn files_are_written_one_way() {
-    let mut problems = Vec::new();
-    for file in tracked_files().iter().filter(|file| is_shipped(file) && !file.starts_with("proto/files/")) {
-        let allowed = EXCEPTIONS.iter().find(|(path, ..)| path == file).map_or(&[][..], |(_, ways, _)| ways);
-        let found = other_ways(&std::fs::read_to_string(top().join(file)).expect("a source file"));
-        for way in allowed.iter().filter(|way| !found.iter().any(|(_, used)| used == *way)) {
-            problems.push(format!("{file} no longer needs its exception for {way}"));
-        }
-        let forbidden = found.iter().filter(|(_, way)| !allowed.contains(way));
-        problems.extend(forbidden.map(|(line, way)| format!("{file}:{line} has {way}: use keelson_files")));
-    }
-    assert!(problems.is_empty(), "{}", problems.join("\n"));
-}
-
-#[test]
-fn another_way_is_found_however_it_is_imported() {
-    let source =
-        "use std::fs::{self, rename};\n// fs::write\nstd::fs::write(a, b)\n#[cfg(test)]\nmod tests {\nfs::copy(a, b)";
-    assert_eq!(other_ways(source), [(1, "fs::rename"), (3, "fs::write")]);
+    one_way::check(|file| !file.starts_with("proto/files/"), &OTHER_WAYS, EXCEPTIONS, "keelson_files");
 }

@@ -1,7 +1,9 @@
 //! NodeRestriction: a node's agent writes only its own Node, Lease and CSINode and the pods that run on it, and gets tokens only
-//! for those pods. The rules are upstream's (`plugin/pkg/admission/noderestriction`), and more for local volumes and their snapshots.
+//! for those pods. The rules are upstream's (`plugin/pkg/admission/noderestriction`), and more for local volumes, their snapshots and
+//! WireGuard keys.
 
 mod certificates;
+mod keys;
 mod nodes;
 mod pods;
 mod storage;
@@ -53,7 +55,10 @@ impl Plugin for NodeRestriction {
             ("pods", _) => pods::admit(attributes, node).await,
             ("podcertificaterequests", _) => certificates::admit(attributes, node).await,
             ("serviceaccounts", "token") => tokens::admit(attributes, node).await,
-            _ => check(attributes, node).map_err(|why| forbidden(attributes, why)),
+            (resource, _) => {
+                check(attributes, node).map_err(|why| forbidden(attributes, why))?;
+                if resource == "nodes" { keys::admit(attributes, node).await } else { Ok(()) }
+            }
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Connections for the HTTP client: to a pod or a host, with TLS where it is asked for.
 
 use std::io;
+use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
@@ -65,6 +66,11 @@ impl Connector {
         Ok(TokioIo::new(stream))
     }
 
+    /// Returns false for the cluster's own processes and for the hosts of this server's configuration, which must not depend on the tunnel.
+    fn is_for_others(&self) -> bool {
+        self.cluster.is_some() && self.peer.is_none()
+    }
+
     async fn dial(&self, uri: &Uri) -> io::Result<Stream> {
         let destination = Destination::of_uri(uri).ok_or_else(|| io::Error::other(format!("{uri} leads nowhere")))?;
         match destination {
@@ -72,6 +78,12 @@ impl Connector {
                 let cluster = self.cluster.as_ref().and_then(Weak::upgrade);
                 let cluster = cluster.ok_or_else(|| io::Error::other("the server is stopping"))?;
                 Ok(Stream(Box::new(pods::connect(&Cluster(cluster), &namespace, &name, port).await?)))
+            }
+            // An endpoint or a node's port may be served in plain text. A name is reached only by TLS.
+            Destination::Host { host, port } if self.is_for_others() && host.parse::<IpAddr>().is_ok() => {
+                let stream = keelson_mesh::carried::connect((host, port)).await?;
+                stream.set_nodelay(true)?;
+                Ok(Stream(Box::new(stream)))
             }
             Destination::Host { .. } => {
                 let authority = uri.authority().map_or("", http::uri::Authority::as_str);

@@ -44,7 +44,8 @@ impl PodNetwork {
     async fn connect(&self, addresses: &[IpAddr], port: u16) -> io::Result<TcpStream> {
         let mut connected = Err(io::ErrorKind::AddrNotAvailable.into());
         for address in addresses.iter().filter(|address| is_proxyable(**address)) {
-            connected = self.socket(*address).await?.connect(SocketAddr::new(*address, port)).await;
+            let address = SocketAddr::new(*address, port);
+            connected = self.socket(address).await?.connect(address).await;
             if !connected.as_ref().is_err_and(is_refused) {
                 break;
             }
@@ -52,8 +53,8 @@ impl PodNetwork {
         connected.and_then(|stream| stream.set_nodelay(true).map(|()| stream))
     }
 
-    async fn socket(&self, address: IpAddr) -> io::Result<TcpSocket> {
-        let create = if address.is_ipv4() { TcpSocket::new_v4 } else { TcpSocket::new_v6 };
+    async fn socket(&self, address: SocketAddr) -> io::Result<TcpSocket> {
+        let create = move || keelson_mesh::carried::tcp_socket(address);
         let PodNetwork::Namespace(path) = self else { return create() };
         let (namespace, (done, created)) = (File::open(path)?, tokio::sync::oneshot::channel());
         // A socket stays in the namespace in which it was created. The thread must never be given other work.

@@ -173,3 +173,19 @@ async fn cve_2025_5187_a_node_cannot_have_itself_deleted_through_an_owner() {
     assert_forbidden(node.json(Method::DELETE, NODE, Value::Null).await, "cannot delete resource \"nodes\"");
     patch(&mut node, NODE, json!({"metadata": {"labels": {"example.com/disk": "fast"}}})).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_cannot_publish_the_wireguard_key_of_another() {
+    let (_cluster, mut admin, mut node) = start().await;
+    let [own, foreign] = ["B", "C"].map(|letter| format!("{}A=", letter.repeat(42)));
+    let publishing = |value: Value| json!({"metadata": {"annotations": {"keelson.dev/wireguard": value.to_string()}}});
+    let mut younger = publishing(json!({"key": foreign}));
+    younger["metadata"]["name"] = "n2".into();
+    admin.create("/api/v1/nodes", younger).await;
+    for path in [NODE, &format!("{NODE}/status")] {
+        for announcement in [json!({"key": foreign}), json!([foreign])] {
+            assert_forbidden(node.json(Method::PATCH, path, publishing(announcement)).await, "key of node \"n2\"");
+        }
+        patch(&mut node, path, publishing(json!({"key": own, "endpoints": ["192.0.2.1"]}))).await;
+    }
+}

@@ -5,15 +5,16 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, LazyLock};
 
 use ipnet::IpNet;
+use keelson_mesh::carried;
 use keelson_process::identity::verifier;
 use parking_lot::Mutex;
 use rustls::ClientConfig;
 use rustls::client::Resumption;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::pki_types::ServerName;
-use socket2::{Domain, SockRef, Socket, Type};
+use socket2::{SockRef, Socket, Type};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpSocket, TcpStream, UdpSocket};
+use tokio::net::{TcpStream, UdpSocket};
 use tokio_rustls::TlsConnector;
 
 use super::socket::tune;
@@ -40,14 +41,14 @@ impl Dialer {
     }
 
     pub async fn connect(&self, address: SocketAddr) -> io::Result<TcpStream> {
-        let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+        let socket = carried::tcp_socket(address)?;
         tune(&SockRef::from(&socket))?;
         self.identify(&SockRef::from(&socket), address)?;
         socket.connect(address).await
     }
 
     pub fn connect_udp(&self, address: SocketAddr) -> io::Result<UdpSocket> {
-        let socket = Socket::new(Domain::for_address(address), Type::DGRAM.nonblocking(), None)?;
+        let socket = carried::socket(address, Type::DGRAM)?;
         self.identify(&socket, address)?;
         socket.connect(&address.into())?;
         UdpSocket::from_std(socket.into())
@@ -55,7 +56,7 @@ impl Dialer {
 
     fn identify(&self, socket: &Socket, to: SocketAddr) -> io::Result<()> {
         if let Some(pods) = self.pods.iter().find(|pods| pods.contains(&to.ip())) {
-            socket.set_mark(MARK)?;
+            socket.set_mark(MARK | carried::MARK)?;
             if let Some(&source) = self.sources.lock().iter().find(|source| pods.contains(*source)) {
                 // The port is left to `connect`, which can use it again for each other endpoint.
                 nix::sys::socket::setsockopt(socket, nix::sys::socket::sockopt::IpBindAddressNoPort, &true)?;

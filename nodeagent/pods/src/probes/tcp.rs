@@ -18,7 +18,7 @@ pub async fn check(host: &str, port: u16, timeout: Duration) -> Outcome {
 /// Connects, or says why not in the words of Go's dialer.
 pub async fn connect(host: &str, port: u16, timeout: Duration) -> Result<TcpStream, String> {
     let address = join(host, port);
-    match tokio::time::timeout(timeout, TcpStream::connect((without_brackets(host), port))).await {
+    match tokio::time::timeout(timeout, keelson_mesh::carried::connect((without_brackets(host), port))).await {
         Ok(Ok(stream)) => Ok(stream),
         Ok(Err(error)) => Err(format!("dial tcp {address}: {}", describe(&error))),
         Err(_) => Err(format!("dial tcp {address}: i/o timeout")),

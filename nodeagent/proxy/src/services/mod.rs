@@ -16,7 +16,6 @@ mod metrics;
 mod nodes;
 mod planner;
 mod proxy;
-mod ranges;
 mod same_bridge;
 mod table;
 mod tables;

@@ -299,7 +299,7 @@ impl Proxy {
     }
 
     fn service_ranges(&self) -> BTreeSet<IpNet> {
-        self.ranges.store().values().flat_map(|range| super::ranges::in_use(range)).collect()
+        self.ranges.store().values().flat_map(|range| keelson_claims::ranges::in_use(range)).collect()
     }
 
     fn own_addresses(&self) -> BTreeSet<IpAddr> {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::TryStreamExt as _;
 use genetlink::GenetlinkHandle;
 use ipnet::IpNet;
-use keelson_mesh::{DEVICE, PORT};
+use keelson_mesh::{DEVICE, PORT, PublicKey};
 use keelson_process::BoxError;
 use keelson_process::supervision::vital;
 use netlink_packet_generic::GenlMessage;
@@ -20,7 +20,7 @@ use rtnetlink::LinkWireguard;
 use rtnetlink::packet_core::{NLM_F_ACK, NLM_F_DUMP, NLM_F_REQUEST, NetlinkMessage, NetlinkPayload};
 
 use super::{KEEPALIVE_SECONDS, PeerChange, PeerState};
-use crate::keys::{Clocks, KeyPair, PublicKey};
+use crate::keys::{Clocks, KeyPair};
 use crate::routes::{find_link, tolerate};
 
 pub struct Device(GenetlinkHandle);

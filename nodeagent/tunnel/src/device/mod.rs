@@ -8,9 +8,10 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use ipnet::IpNet;
+use keelson_mesh::PublicKey;
 use keelson_process::BoxError;
 
-use crate::keys::{KeyPair, PublicKey};
+use crate::keys::KeyPair;
 
 /// Keepalives tell a peer the new port of an idle node behind NAT.
 const KEEPALIVE_SECONDS: u16 = 25;

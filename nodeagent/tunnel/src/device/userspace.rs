@@ -11,11 +11,11 @@ use gotatun::tun::tun;
 use gotatun::tun::tun_async_device::TunDevice;
 use gotatun::udp::socket::{SockOpt, UdpSocket};
 use gotatun::udp::{UdpTransportFactory, UdpTransportFactoryParams};
-use keelson_mesh::{DEVICE, MAX_MTU, PORT};
+use keelson_mesh::{DEVICE, MAX_MTU, PORT, PublicKey};
 use keelson_process::BoxError;
 
 use super::{KEEPALIVE_SECONDS, PeerChange, PeerState};
-use crate::keys::{KeyPair, PublicKey};
+use crate::keys::KeyPair;
 use crate::probe::enlarge_buffers;
 
 /// gotatun asks for a socket at each change of the key, when the earlier one may not be closed yet. It also switches UDP GRO on for

@@ -18,6 +18,8 @@ pub fn story(fleet: &Fleet, [server, worker]: &mut [Machine; 2]) -> Result<()> {
     start(server, &[web_server("near", "node-1"), web_server("far", "worker"), on_host])?;
     let mut all = targets(server, "far")?.to_vec();
     all.extend(["on-host:8080".to_owned(), node_port(server, "worker", "far")?, node_port(server, "worker", "near")?]);
+    server.kubectl("create ingress on-host --rule=/*=on-host:8080")?;
+    all.push(format!("{}:80", server.address));
     let capture = Capture::start(fleet, server)?;
     reaches(server, "near", &all)?;
     assert!(capture.has_the_word(fleet, server)?, "the capture shows nothing");
@@ -29,11 +31,13 @@ pub fn story(fleet: &Fleet, [server, worker]: &mut [Machine; 2]) -> Result<()> {
     let on_host = field(server, "service on-host", "/spec/clusterIP")?;
     eventually("the node reaches a Service", || server.shell(&download(&format!("{on_host}:8080"))))?;
     until(1, "1420", || in_pod(server, "far", "cat /sys/class/net/eth0/mtu"))?;
+    keelson_carries_the_word(server, worker)?;
     nothing_leaks_without_the_tunnel(server, worker)?;
     reaches(server, "near", &all)?;
     the_key_is_replaced(server)?;
     reaches(server, "near", &all)?;
     nobody_sends_from_foreign_addresses(fleet, server, worker)?;
+    a_neighbor_reaches_only_what_is_published(fleet, server)?;
     assert!(!capture.has_the_word(fleet, server)?, "the wire has carried plain text");
 
     server.start("up --no-encrypt-network")?;
@@ -41,6 +45,22 @@ pub fn story(fleet: &Fleet, [server, worker]: &mut [Machine; 2]) -> Result<()> {
     let state = worker.shell("ip link; ip rule; ip -6 rule; ip route show table all; nft list tables")?;
     assert!(!["keelson-wg", "proto 76", "lookup 76"].iter().any(|left| state.contains(left)), "{state}");
     Ok(())
+}
+
+/// The API server's proxy and the cluster DNS send to the worker's own address.
+fn keelson_carries_the_word(server: &Machine, worker: &Machine) -> Result<()> {
+    for target in ["namespaces/default/services/on-host:8080", "nodes/worker:8080"] {
+        assert!(server.kubectl(&format!("get --raw /api/v1/{target}/proxy/"))?.contains(WORD));
+    }
+    worker
+        .shell("nft 'add table ip dns { chain in { type filter hook input priority 0; udp dport 5300 counter; }; }'")?;
+    let rules = format!("--from-literal=corp.server=corp.example {{\n forward . {}:5300\n}}", worker.address);
+    let create = ["create", "configmap", "coredns-custom", "--namespace=kube-system", &rules];
+    server.within(|| server.cluster.kubectl()?.run_words(&create))?;
+    until(0, "packets 0 ", || {
+        in_pod(server, "near", &format!("timeout 1 nslookup {WORD}.corp.example. || true"))?;
+        worker.shell("nft list table ip dns")
+    })
 }
 
 /// The process dies, the device goes, and a VPN takes the routes. Then the next process has to do without the API server.
@@ -52,7 +72,7 @@ fn nothing_leaks_without_the_tunnel(server: &Machine, worker: &Machine) -> Resul
     server.signal("tunnel", Signal::SIGKILL)?;
     for fault in ["true", "ip link delete keelson-wg", &format!("ip route add {foreign_route}")] {
         server.shell(fault)?;
-        in_pod(server, "near", &queries)?;
+        in_pod(server, "near", &format!("timeout 1 wget -Y off -qO- http://{}/?{WORD} & {queries}", server.address))?;
     }
     server.shell(&format!("ip route delete {foreign_route}"))?;
     server.shell("nft 'add table inet cut { chain in { type filter hook input priority 0; tcp dport 6444 tcp flags syn drop; }; }'")?;
@@ -88,9 +108,21 @@ fn nobody_sends_from_foreign_addresses(fleet: &Fleet, server: &Machine, worker: 
             .try_for_each(|source| worker.shell(&datagram(WORD, &near, source)).map(drop))?;
         server.shell(&format!("nft get element ip seen sources '{{ {far} }}'; nft list set ip seen sources"))
     })?;
-    let through_the_server =
-        format!("ip route add {far} via {}; ! timeout 1 busybox nc {far} 8080 </dev/null", server.address);
-    on_the_wire(fleet, &through_the_server).map_err(|error| format!("a neighbor routes into the tunnel: {error}"))?;
     assert!(!forged.iter().any(|source| seen.contains(source)), "{seen}");
+    Ok(())
+}
+
+/// The neighbor routes the cluster's ranges through the server.
+fn a_neighbor_reaches_only_what_is_published(fleet: &Fleet, server: &Machine) -> Result<()> {
+    on_the_wire(fleet, &format!("ip route add 10.0.0.0/8 via {}", server.address))?;
+    on_the_wire(fleet, &download(&node_port(server, "node-1", "far")?))?;
+    let mut attempts = vec!["dig +tries=1 +timeout=1 @10.96.0.10 kubernetes.default.svc.cluster.local".to_owned()];
+    for name in ["near", "far"] {
+        let pod = field(server, &format!("pod {name}"), "/status/podIP")?;
+        let service = field(server, &format!("service {name}"), "/spec/clusterIP")?;
+        attempts.extend([pod, service].map(|address| format!("timeout 1 busybox nc {address} 8080 </dev/null")));
+    }
+    let side_by_side = attempts.iter().map(|attempt| format!("({attempt} >/dev/null && echo '{attempt}') &\n"));
+    assert_eq!(on_the_wire(fleet, &(String::from_iter(side_by_side) + "wait"))?, "", "a neighbor gets in");
     Ok(())
 }

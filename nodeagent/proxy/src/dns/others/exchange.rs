@@ -9,8 +9,8 @@ use hickory_proto::op::{Header, Message, MessageType, Query, ResponseCode};
 use hickory_proto::rr::RData;
 use hickory_proto::serialize::binary::{BinDecodable as _, BinDecoder};
 use keelson_corefile::Upstreams;
+use keelson_mesh::carried;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::timeout;
 
 use super::super::records::Records;
@@ -85,9 +85,7 @@ async fn ask_one(query: &Message, server: SocketAddr, is_tcp_only: bool) -> Opti
 
 /// From a port that the kernel draws for this query alone: who wants to forge a response has to guess it too.
 async fn by_datagram(query: &Message, server: SocketAddr) -> io::Result<Vec<u8>> {
-    let any = if server.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
-    let socket = UdpSocket::bind(any).await?;
-    socket.connect(server).await?;
+    let socket = carried::connect_udp(server)?;
     socket.send(&query.to_vec().map_err(io::Error::other)?).await?;
     let mut packet = vec![0; MAX_DATAGRAM_LENGTH];
     loop {
@@ -100,7 +98,7 @@ async fn by_datagram(query: &Message, server: SocketAddr) -> io::Result<Vec<u8>>
 }
 
 async fn by_stream(query: &Message, server: SocketAddr) -> io::Result<Vec<u8>> {
-    let mut stream = TcpStream::connect(server).await?;
+    let mut stream = carried::connect(server).await?;
     let query = query.to_vec().map_err(io::Error::other)?;
     let length = (query.len() as u16).to_be_bytes();
     stream.write_all(&[&length, &query[..]].concat()).await?;

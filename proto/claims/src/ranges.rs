@@ -1,4 +1,5 @@
-//! The ranges of cluster IPs. The proxy drops packets to their unused addresses, and serves no external IP in them.
+//! The ranges of cluster IPs. The proxy drops packets to their unused addresses, and serves no external IP in them. The tunnel closes
+//! them to a node's neighbors.
 
 use ipnet::IpNet;
 use k8s_openapi::api::networking::v1::ServiceCIDR;
