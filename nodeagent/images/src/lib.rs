@@ -11,6 +11,7 @@ mod download;
 mod failure;
 mod image;
 mod pause;
+mod pieces;
 mod platform;
 mod pull;
 mod pushed;

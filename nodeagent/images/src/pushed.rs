@@ -4,10 +4,10 @@
 //! - Its blobs have the label [`PRIVATE`]. A pull from a registry uses such a blob only after the registry has sent the same bytes.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 
 use futures::TryStreamExt as _;
 use keelson_images::catalog::Content;
-use keelson_images::protocol::Route;
 use keelson_images::{Blob, Digest, Scope, Walk};
 use nodeagent_containerd::content::{self, Labels, PRIVATE};
 use nodeagent_containerd::{Containerd, Lease};
@@ -28,7 +28,7 @@ pub fn is_local_name(name: &str) -> bool {
 
 /// The nodes that have one pushed image, for one pull.
 pub struct Holders<'a> {
-    peers: &'a Peers,
+    peers: &'a Arc<Peers>,
     scope: &'a Scope,
     /// A node that has failed moves to the end.
     nodes: Mutex<Vec<String>>,
@@ -39,7 +39,7 @@ pub struct Holders<'a> {
 
 impl<'a> Holders<'a> {
     /// Fetches the image's indexes and manifests.
-    pub async fn open(peers: &'a Peers, image: &'a keelson_images::Image) -> Result<Holders<'a>, String> {
+    pub async fn open(peers: &'a Arc<Peers>, image: &'a keelson_images::Image) -> Result<Holders<'a>, String> {
         let (scope, nodes) = (&image.content.scope, Mutex::new(peers.in_order(image.holders.clone())));
         let mut holders = Holders { peers, scope, nodes, documents: HashMap::new(), blobs: Vec::new() };
         let mut walk = Walk::new(&image.content.top)?;
@@ -79,10 +79,10 @@ impl<'a> Holders<'a> {
         blob: &Blob,
         take: impl Fn(Pieces) -> Taking,
     ) -> Result<T, String> {
-        let (route, nodes) = (Route::Pushed(self.scope.clone(), blob.digest.clone()), self.nodes.lock().clone());
+        let nodes = self.nodes.lock().clone();
         let mut failures = format!("no node gives the blob {} of the pushed image", blob.digest);
         for node in nodes {
-            let outcome = match self.peers.open(&node, &route, blob.size).await {
+            let outcome = match self.peers.open_pushed(&node, self.scope, blob, 0).await {
                 Ok(pieces) => take(pieces).await,
                 Err(error) => Err(error.to_string()),
             };

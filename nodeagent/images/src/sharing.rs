@@ -1,4 +1,4 @@
-//! Nodes take the layers of registry images from each other.
+//! The nodes of a site take the layers of registry images from each other.
 //!
 //! The registry still resolves the tag, checks the pod's credentials, and sends the manifest and the config. A node gives a layer only
 //! as a part of that same `repository@digest`, so a manifest in another repository gets nothing by naming the layer's digest.
@@ -40,7 +40,7 @@ impl Neighbor {
         let (Some(peers), Ok(digest)) = (&self.peers, layer.to_owned().try_into()) else { return false };
         let route = Route::Pulled(digest, self.image.clone());
         let Some(node) = self.node(peers, &route).await else { return false };
-        let outcome = match peers.open(&node, &route, target.size.unsigned_abs()).await {
+        let outcome = match peers.open_pulled(&node, &route, target.size.unsigned_abs()).await {
             Ok(pieces) => containerd.write_blob_stream(target, pieces, lease).await.map_err(|error| error.to_string()),
             Err(error) => Err(error.to_string()),
         };

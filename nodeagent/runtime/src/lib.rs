@@ -271,7 +271,7 @@ impl Runtime {
     #[doc(hidden)]
     pub async fn pull_pushed(
         &self,
-        peers: &nodeagent_images::blobs::Peers,
+        peers: &Arc<nodeagent_images::blobs::Peers>,
         image: &keelson_images::Image,
     ) -> Result<Image, Error> {
         self.inner.images.pull_pushed(peers, image).await

@@ -27,17 +27,24 @@ pub async fn respond(
     };
     let (status, body) = match Route::parse(request.uri().path()).filter(is_allowed) {
         None => (StatusCode::FORBIDDEN, whole("only API servers and nodes may use this path")),
-        Some(route) => match serve(context, route, request).await {
-            Ok(body) => (StatusCode::OK, body),
-            Err(error) => (StatusCode::UNPROCESSABLE_ENTITY, whole(error.to_string())),
-        },
+        Some(route) => {
+            let from = offset(&request).filter(|_| matches!(route, Route::Pushed(..)));
+            match serve(context, route, from.unwrap_or(0), request).await {
+                Ok(body) => (if from.is_some() { StatusCode::PARTIAL_CONTENT } else { StatusCode::OK }, body),
+                Err(error) => (StatusCode::UNPROCESSABLE_ENTITY, whole(error.to_string())),
+            }
+        }
     };
     let mut response = Response::new(body);
     *response.status_mut() = status;
     response
 }
 
-async fn serve(context: &Context, route: Route, request: Request<Incoming>) -> Result<Body, BoxError> {
+fn offset(request: &Request<Incoming>) -> Option<u64> {
+    request.headers().get(http::header::RANGE)?.to_str().ok()?.strip_prefix("bytes=")?.strip_suffix('-')?.parse().ok()
+}
+
+async fn serve(context: &Context, route: Route, from: u64, request: Request<Incoming>) -> Result<Body, BoxError> {
     let holder = context.pushed.clone().ok_or("this agent holds no images")?;
     let (store, is_head) = (holder.peers.store.clone(), request.method() == Method::HEAD);
     let body = Limited::new(request.into_body(), CHUNK_BYTES as usize).collect().await?.to_bytes();
@@ -57,7 +64,7 @@ async fn serve(context: &Context, route: Route, request: Request<Incoming>) -> R
         Route::Read(scope, digest, offset) => {
             return Ok(whole(store.with(&scope, move |files| files.read_chunk(&digest, offset)).await?));
         }
-        Route::Pushed(scope, digest) => return Ok(streamed(store.open(scope, digest).await?)),
+        Route::Pushed(scope, digest) => return Ok(streamed(store.open(scope, digest, from).await?)),
         Route::Pulled(layer, image) => {
             return Ok(streamed(context.runtime.pulled_layer(&image, layer.as_str()).await?.ok_or("not found")?));
         }

@@ -127,6 +127,13 @@ pub fn whole_name(name: &str) -> String {
     format!("{registry}/{library}{path}{}", if path.contains(':') { "" } else { ":latest" })
 }
 
+/// Returns the [`whole_name`] of what a user has typed, if Podman or Buildah have made this name of it: they call `app:1` `localhost/app:1`.
+pub fn typed_name(name: &str) -> Option<String> {
+    let typed = name.strip_prefix("localhost/")?;
+    let whole = whole_name(typed);
+    (whole.starts_with("docker.io/") && !typed.contains("docker.io/")).then_some(whole)
+}
+
 /// Returns the [`whole_name`], if an image can be pushed under it.
 pub fn pushed_name(name: &str) -> Result<String, String> {
     let whole = whole_name(name);

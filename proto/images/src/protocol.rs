@@ -6,7 +6,7 @@ use crate::catalog::Content;
 use crate::documents::Blob;
 use crate::names::{Digest, Scope};
 
-/// A blob passes the API server in requests of this size, so its ordinary limits, timeouts and fairness apply.
+/// A blob passes the API server in requests of up to this size, so its ordinary limits, timeouts and fairness apply.
 pub const CHUNK_BYTES: u64 = 2 << 20;
 pub const PREFIX: &str = "/images/v1/";
 /// The annotation of a Node whose agent knows pushed images.
@@ -41,7 +41,7 @@ pub enum Route {
     Hold,
     /// Takes a list of [`Content`], and returns those of which the node has all blobs.
     Survey,
-    /// Returns a blob of a pushed image.
+    /// Returns a blob of a pushed image. With `Range: bytes=OFFSET-` it returns the rest, which an earlier release does not.
     Pushed(Scope, Digest),
     /// Returns a layer of the image `repository@digest`, which the node has pulled from a registry.
     Pulled(Digest, String),

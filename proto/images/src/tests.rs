@@ -4,13 +4,23 @@ use serde_json::json;
 
 use crate::catalog::{Catalog, Content, Image};
 use crate::documents::{Blob, MAX_IMAGE_BYTES, Walk};
-use crate::names::{Digest, Scope, pushed_name};
+use crate::names::{Digest, Scope, pushed_name, typed_name};
 use crate::placement::{self, Plan};
 use crate::protocol::Route;
+use crate::sites::{Node, Ready, Site};
 
 /// Each letter is a node.
 fn nodes(letters: &str) -> Vec<String> {
     letters.chars().map(String::from).collect()
+}
+
+/// Each word is a site, and the node `s` is a server.
+fn ready_at(sites: &str) -> Ready {
+    let at = |site: &str| {
+        let zone = Site::Zone(site.to_owned());
+        nodes(site).into_iter().map(move |name| Node { is_server: name == "s", name, site: zone.clone() })
+    };
+    Ready(sites.split(' ').flat_map(at).collect())
 }
 
 fn image(namespace: &str, name: &str, holders: &str) -> Image {
@@ -60,9 +70,13 @@ fn a_holder_is_dropped_only_when_it_lacks_the_image_or_is_replaced() {
         ("ac", "ac", "", "ac", false),
         ("c", "", "c", "ab", true),
         ("c", "c", "", "ac", true),
+        ("ab c", "ab", "c", "ab", true),
+        ("ab c", "abc", "", "ac", false),
+        ("a bc", "abc", "", "ab", false),
+        ("ac d", "acd", "", "ad", false),
     ] {
         let has_it = |node: &str| (having.contains(node) || lacking.contains(node)).then(|| having.contains(node));
-        let plan = placement::plan(&image("", "", "ab"), &nodes(ready), has_it);
+        let plan = placement::plan(&image("", "", "ab"), &ready_at(ready), has_it);
         assert_eq!(plan, Plan { holders: nodes(holders), is_short }, "{ready} {having} {lacking}");
     }
 }
@@ -70,7 +84,38 @@ fn a_holder_is_dropped_only_when_it_lacks_the_image_or_is_replaced() {
 #[test]
 fn a_new_image_goes_where_its_layers_are() {
     let catalog = Catalog { images: vec![image("", "a", "ce"), image("", "b", "ez")] };
-    assert_eq!(placement::candidates(&catalog, &Scope::cluster(), &nodes("abcdef"))[..2], nodes("ec"));
+    assert_eq!(placement::candidates(&catalog, &Scope::cluster(), &ready_at("abcdef"), &[])[..2], nodes("ec"));
+}
+
+#[test]
+fn the_first_copy_is_beside_a_server_and_the_second_at_another_site() {
+    let catalog = Catalog { images: vec![image("", "a", "ab"), image("", "b", "at")] };
+    let candidates = |holders| placement::candidates(&catalog, &Scope::cluster(), &ready_at("st ab"), &nodes(holders));
+    assert_eq!(["", "t", "a", "ab"].map(candidates), ["tsab", "abs", "tsb", "ts"].map(nodes));
+}
+
+#[test]
+fn a_blob_is_fetched_from_the_nearest_holder() {
+    let (ready, mut holders) = (ready_at("ab st c"), nodes("zctba"));
+    ready.sort_by_distance(&ready.0[0], &mut holders);
+    assert_eq!(holders, nodes("abtcz"));
+}
+
+#[test]
+fn a_node_behind_nat_is_at_another_site_unless_its_zone_says_where() {
+    let (overlay, own) = (keelson_mesh::overlay_address("a", false), [192, 0, 2, 1].into());
+    let site = |zone: Option<&str>, address| Node::new("a", |_| zone, Some(address)).site;
+    assert_eq!([site(None, overlay), site(None, own)], [Site::BehindNat, Site::Unnamed]);
+    assert_eq!(site(Some("home"), overlay), site(Some("home"), own));
+}
+
+#[test]
+fn the_short_name_is_found_in_what_podman_makes_of_it() {
+    assert_eq!(typed_name("localhost/app:1").as_deref(), Some("docker.io/library/app:1"));
+    assert_eq!(typed_name("localhost/me/app:1").as_deref(), Some("docker.io/me/app:1"));
+    for name in ["app:1", "localhost:5000/app:1", "localhost/quay.io/app:1", "localhost/docker.io/library/app:1"] {
+        assert_eq!(typed_name(name), None, "{name}");
+    }
 }
 
 #[test]

@@ -6,7 +6,9 @@ use bytes::Bytes;
 use http::StatusCode;
 use http_body_util::{BodyExt as _, Limited};
 use keelson_images::protocol::{CAPABLE, CHUNK_BYTES, Route};
+use keelson_images::sites::{Node, Ready};
 use keelson_objects::status::StatusError;
+use keelson_objects::{cloud, meta};
 use keelson_process::BoxError;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -22,23 +24,25 @@ pub const LONG_TIMEOUT: Duration = Duration::from_secs(50);
 /// So many nodes are offered an image before that is given up.
 pub const MAX_CANDIDATES: usize = 8;
 
-pub fn ready_nodes(cluster: &Cluster) -> Vec<String> {
-    let is_ready = |node: Value| {
-        node.sub("status")
-            .items("conditions")
-            .iter()
-            .any(|it| it.text("type") == "Ready" && it.text("status") == "True")
+pub fn ready_nodes(cluster: &Cluster) -> Ready {
+    let is_ready = |node: &Value| {
+        let mut conditions = node.sub("status").items("conditions").iter();
+        conditions.any(|it| it.text("type") == "Ready" && it.text("status") == "True")
     };
-    nodes_where(cluster, is_ready)
+    let located = |node: &Value| {
+        let address = cloud::primary_ip(node).and_then(|address| address.parse().ok());
+        Node::new(meta::name(node), |key| meta::label(node, key), address)
+    };
+    Ready(of_nodes(cluster, |node| is_ready(node).then(|| located(node))))
 }
 
 pub fn outdated_nodes(cluster: &Cluster) -> Vec<String> {
-    nodes_where(cluster, |node| keelson_objects::meta::annotation(&node, CAPABLE).is_none())
+    of_nodes(cluster, |node| meta::annotation(node, CAPABLE).is_none().then(|| meta::name(node).to_owned()))
 }
 
-fn nodes_where(cluster: &Cluster, is_wanted: fn(Value) -> bool) -> Vec<String> {
+fn of_nodes<T>(cluster: &Cluster, read: impl Fn(&Value) -> Option<T>) -> Vec<T> {
     let nodes = cluster.snapshot("", "nodes").unwrap_or_default();
-    nodes.iter().filter(|node| node.value().is_ok_and(is_wanted)).map(|node| node.name().to_owned()).collect()
+    nodes.iter().filter_map(|node| read(&node.value().ok()?)).collect()
 }
 
 pub async fn call<Reply: DeserializeOwned>(

@@ -1,4 +1,4 @@
-//! Keeps two copies of each image on ready nodes, and removes the images of namespaces that are gone.
+//! Keeps two copies of each image on ready nodes of different sites, and removes the images of namespaces that are gone.
 
 use std::collections::{HashMap, HashSet};
 use std::time::{Duration, Instant};
@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use futures::{FutureExt as _, StreamExt as _, future::BoxFuture, stream};
 use keelson_images::catalog::Content;
 use keelson_images::protocol::{Hold, Route};
+use keelson_images::sites::Ready;
 use keelson_images::{Catalog, Image, placement};
 use keelson_objects::status::StatusError;
 
@@ -26,7 +27,7 @@ type Survey = HashMap<String, HashSet<Content>>;
 /// Runs until the future is dropped.
 pub fn keep(cluster: &Cluster) -> BoxFuture<'_, ()> {
     Box::pin(async move {
-        let (mut known, mut surveyed) = (Vec::new(), Instant::now());
+        let (mut known, mut surveyed) = (Ready::default(), Instant::now());
         loop {
             tokio::time::sleep(POLL_PERIOD).await;
             if !catalog::exists(cluster) {
@@ -43,15 +44,15 @@ pub fn keep(cluster: &Cluster) -> BoxFuture<'_, ()> {
     })
 }
 
-async fn reconcile(cluster: &Cluster, ready: &[String]) -> Result<(), StatusError> {
+async fn reconcile(cluster: &Cluster, ready: &Ready) -> Result<(), StatusError> {
     let before = catalog::read(cluster)?;
     // The cache of namespaces must be at least as new as the catalog.
     cluster.caught_up().await?;
     let plan = |image: &Image, found: &Survey| {
         placement::plan(image, ready, |node| Some(found.get(node)?.contains(&image.content)))
     };
-    let (holders, others) =
-        ready.iter().cloned().partition(|node| before.images.iter().any(|image| image.holders.contains(node)));
+    let names = ready.0.iter().map(|node| node.name.clone());
+    let (holders, others) = names.partition(|node| before.images.iter().any(|image| image.holders.contains(node)));
     let mut found = survey(cluster, &before, holders).await;
     if before.images.iter().any(|image| plan(image, &found).is_short) {
         found.extend(survey(cluster, &before, others).await);
@@ -63,7 +64,9 @@ async fn reconcile(cluster: &Cluster, ready: &[String]) -> Result<(), StatusErro
         );
         if !is_orphan && !sources.is_empty() && plan(image, &found).is_short {
             let hold = Hold { content: image.content.clone(), sources };
-            if let Some(node) = add_copy(cluster, &before, &Vec::from_iter(found.keys().cloned()), &hold).await {
+            let mut candidates = placement::candidates(&before, &hold.content.scope, ready, &hold.sources);
+            candidates.retain(|node| found.contains_key(node));
+            if let Some(node) = add_copy(cluster, candidates, &hold).await {
                 found.entry(node).or_default().insert(hold.content);
             }
         }
@@ -94,10 +97,8 @@ async fn survey(cluster: &Cluster, catalog: &Catalog, nodes: Vec<String>) -> Sur
     replies.await.into_iter().flatten().collect()
 }
 
-/// Has one more of `nodes` copy the image. Returns that node, if it has finished in time.
-pub async fn add_copy(cluster: &Cluster, catalog: &Catalog, nodes: &[String], hold: &Hold) -> Option<String> {
-    let mut candidates = placement::candidates(catalog, &hold.content.scope, nodes);
-    candidates.retain(|node| !hold.sources.contains(node));
+/// Has the first of the candidates that can do so copy the image. Returns that node, if it has finished in time.
+pub async fn add_copy(cluster: &Cluster, candidates: Vec<String>, hold: &Hold) -> Option<String> {
     let attempts = async {
         for node in candidates.into_iter().take(MAX_CANDIDATES) {
             // A node that has just failed still counts as ready, and must not use up the time.

@@ -82,19 +82,22 @@ async fn authorize(operation: Operation, caller: &Caller, namespace: &str) -> Re
         .ok_or_else(|| StatusError::not_found(&GroupResource::new("", "namespaces"), namespace))
 }
 
-/// A namespace sees the images that its pods can run. Only ready holders are shown.
+/// A namespace sees the images that its pods can run. Only ready holders are shown, and first the one from which a backup should read.
 fn list(cluster: &Cluster, scope: &Scope) -> Result<Vec<Image>, StatusError> {
     let (mut images, ready) = (catalog::read(cluster)?.images, agents::ready_nodes(cluster));
     images.retain(|image| scope.is_cluster() || image.content.scope.is_cluster() || image.content.scope == *scope);
     images.retain(|image| catalog::scope_of(cluster, &image.namespace).as_ref() == Some(&image.content.scope));
-    images.iter_mut().for_each(|image| image.holders.retain(|node| ready.contains(node)));
+    for image in &mut images {
+        image.holders.retain(|node| ready.contains(node));
+        image.holders.sort_by_key(|node| !ready.is_beside_a_server(node));
+    }
     images.sort_by(|a, b| (&a.namespace, &a.name).cmp(&(&b.namespace, &b.name)));
     Ok(images)
 }
 
 async fn begin(cluster: &Cluster, scope: Scope, body: &[u8]) -> Result<Destination, StatusError> {
     let blobs: Vec<Blob> = serde_json::from_slice(body).map_err(|error| StatusError::bad_request(error.to_string()))?;
-    let mut candidates = placement::candidates(&catalog::read(cluster)?, &scope, &agents::ready_nodes(cluster));
+    let mut candidates = placement::candidates(&catalog::read(cluster)?, &scope, &agents::ready_nodes(cluster), &[]);
     let outdated = agents::outdated_nodes(cluster);
     candidates.sort_by_key(|node| outdated.contains(node));
     let (route, mut failures) = (Route::Missing(scope), Vec::new());
@@ -122,7 +125,9 @@ async fn commit(
     let mut hold = Hold { content, sources: Vec::new() };
     let bytes = agents::call(cluster, node, &Route::Hold, &hold, LONG_TIMEOUT).await?;
     hold.sources.push(node.to_owned());
-    let second = copies::add_copy(cluster, &catalog::read(cluster)?, &agents::ready_nodes(cluster), &hold).await;
+    let ready = agents::ready_nodes(cluster);
+    let candidates = placement::candidates(&catalog::read(cluster)?, &hold.content.scope, &ready, &hold.sources);
+    let second = copies::add_copy(cluster, candidates, &hold).await;
     let mut holders = Vec::from_iter(hold.sources.into_iter().chain(second));
     holders.sort();
     let pushed = format!("{:.0}", jiff::Timestamp::now());

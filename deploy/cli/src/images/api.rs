@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use keelson_images::protocol::Destination;
+use keelson_images::protocol::{CHUNK_BYTES, Destination};
 use keelson_images::{Blob, Image, Walk};
 use reqwest::header::HeaderMap;
 use reqwest::{Method, StatusCode};
@@ -21,6 +21,18 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
 /// How often one blob may start over.
 const MAX_RESTARTS: usize = 3;
+/// The requests of a push are sized to take this long, which is far below the API server's timeout on any line.
+const REQUEST_TIME: Duration = Duration::from_secs(5);
+const FIRST_REQUEST_BYTES: usize = 32 << 10;
+const MIN_REQUEST_BYTES: usize = 4 << 10;
+/// A small request may have been quick only because of a shaper's burst.
+const MAX_GROWTH: f64 = 4.0;
+
+/// Returns the size of the request after one of this size and duration.
+pub(super) fn next_request_bytes(size: usize, took: Duration) -> usize {
+    let factor = REQUEST_TIME.div_duration_f64(took).min(MAX_GROWTH);
+    ((size as f64 * factor) as usize).clamp(MIN_REQUEST_BYTES, CHUNK_BYTES as usize)
+}
 
 pub struct Api<'a> {
     pub remote: &'a Remote,
@@ -74,15 +86,23 @@ impl Api<'_> {
     }
 
     async fn send(&self, node: &str, blob: &Blob, read: &impl AsyncFn(&Blob, u64) -> Result<Vec<u8>>) -> Result<()> {
-        let (mut offset, mut restarts) = (0, 0);
+        let (mut offset, mut restarts, mut size, mut unsent) = (0, 0, FIRST_REQUEST_BYTES, Vec::new());
         while restarts <= MAX_RESTARTS {
+            if unsent.is_empty() {
+                unsent = read(blob, offset).await?;
+            }
+            let piece = Vec::from_iter(unsent.drain(..size.min(unsent.len())));
             let path = self.path("images/chunk", node, blob, ("offset", &offset.to_string()));
-            let next: u64 = self.post(&path, read(blob, offset).await?).await?;
+            let (end, began) = (offset + piece.len() as u64, Instant::now());
+            let next: u64 = self.post(&path, piece).await?;
             if next >= blob.size {
                 return Ok(());
             }
+            if next != end {
+                unsent.clear();
+            }
             restarts += usize::from(next <= offset);
-            offset = next;
+            (offset, size) = (next, next_request_bytes(size, began.elapsed()));
         }
         Err(Error::new(format!("node {node} keeps losing the upload of {}", blob.digest))
             .hint("push fewer images at once"))

@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::{self, BufReader, Read as _, Seek as _, SeekFrom, Take};
 
 use keelson_images::protocol::CHUNK_BYTES;
-use keelson_images::{Blob, Digest, Hasher, MAX_DOCUMENT_BYTES, MAX_DOCUMENTS, pushed_name};
+use keelson_images::{Blob, Digest, Hasher, MAX_DOCUMENT_BYTES, MAX_DOCUMENTS, pushed_name, typed_name};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -66,6 +66,13 @@ impl Archive {
             return Err(Error::new("the archive names no image").hint("give --name, such as example.org/web:1"));
         }
         Ok(archive)
+    }
+
+    /// Gives the images that Podman has named `localhost/NAME` the name `NAME` too, unless the archive has that.
+    pub fn add_typed_names(&mut self) {
+        let typed = self.images.iter().filter_map(|(name, top)| Some((typed_name(name)?, top.clone())));
+        let new = Vec::from_iter(typed.filter(|(typed, _)| self.images.iter().all(|(name, _)| name != typed)));
+        self.images.extend(new);
     }
 
     pub fn chunk(&self, blob: &Blob, offset: u64) -> Result<Vec<u8>> {

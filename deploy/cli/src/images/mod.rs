@@ -49,7 +49,12 @@ pub async fn images(cluster: &remote::Options, action: &Action) -> Result<()> {
     match action {
         Action::Push { source, name } => {
             let name = name.as_deref().map(pushed_name).transpose().map_err(Error::new)?;
-            push(&api, Archive::read(input::open(source)?, name)?, cluster.output).await
+            let is_named_in_full = name.is_some() || source.to_string_lossy().starts_with("localhost/");
+            let mut archive = Archive::read(input::open(source)?, name)?;
+            if !is_named_in_full {
+                archive.add_typed_names();
+            }
+            push(&api, archive, cluster.output).await
         }
         Action::List => list(&api.list().await?, cluster.output),
         Action::Remove { name } if remove(&api, name).await? => Ok(()),

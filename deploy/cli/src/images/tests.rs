@@ -74,3 +74,22 @@ fn a_cut_archive_gives_no_half_layer_and_a_damaged_one_no_panic() {
         let _ = read(&bytes, Some("a"));
     }
 }
+
+#[test]
+fn an_image_of_podman_is_also_pushed_by_the_name_that_was_typed() {
+    let manifest = r#"[{"Config": "c", "RepoTags": ["localhost/app:1", "localhost/db:1"]}, {"Config": "d", "RepoTags": ["db:1"]}]"#;
+    let mut file = tempfile::NamedTempFile::new().unwrap();
+    file.write_all(&tar(&[("manifest.json", manifest), ("c", "{}"), ("d", "[]")])).unwrap();
+    let mut archive = Archive::read(input::open(file.path().as_os_str()).unwrap(), None).unwrap();
+    archive.add_typed_names();
+    assert_eq!(archive.images[3..], [("docker.io/library/app:1".to_owned(), archive.images[0].1.clone())]);
+}
+
+#[test]
+fn the_requests_of_a_push_fit_the_line() {
+    for (bytes_per_second, settled) in [(2_000, 10_000), (100_000, 500_000), (100_000_000, 2 << 20)] {
+        let took = |size: usize| std::time::Duration::from_secs_f64(size as f64 / f64::from(bytes_per_second));
+        let size = (0..5).fold(32 << 10, |size, _| super::api::next_request_bytes(size, took(size)));
+        assert!(size.abs_diff(settled) < 10, "{size} bytes at {bytes_per_second} bytes a second");
+    }
+}

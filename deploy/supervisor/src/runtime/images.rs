@@ -120,7 +120,15 @@ fn load(socket: &Path, archive: &Path) -> io::Result<Vec<String>> {
         }
         ctr(socket, &["label", &whole, PINNED], None).map(|_| whole)
     };
-    names.iter().map(pin).collect()
+    let mut loaded = names.iter().map(pin).collect::<io::Result<Vec<_>>>()?;
+    // Podman calls `app:1` `localhost/app:1`.
+    for name in loaded.clone() {
+        if let Some(typed) = keelson_images::typed_name(&name).filter(|typed| !loaded.contains(typed)) {
+            ctr(socket, &["tag", "--force", &name, &typed], None)?;
+            loaded.push(pin(&typed)?);
+        }
+    }
+    Ok(loaded)
 }
 
 fn ctr(socket: &Path, words: &[&str], archive: Option<&Path>) -> io::Result<String> {

@@ -10,8 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
-use futures::stream::{BoxStream, StreamExt as _};
+use futures::stream::StreamExt as _;
 use keelson_files::damage::{Failure, examine};
 use keelson_files::{Draft, Durable, Volatile};
 use keelson_images::protocol::CHUNK_BYTES;
@@ -20,15 +19,16 @@ use nodeagent_host::machine::readings::Disk;
 use nodeagent_host::machine::thresholds::Thresholds;
 use nodeagent_host::untrusted::if_found;
 use parking_lot::Mutex;
+use tokio::io::AsyncSeekExt as _;
 use tokio_util::io::ReaderStream;
+
+use crate::pieces::Pieces;
 
 const MAX_BYTES_OF_NAMESPACE: u64 = 20 << 30;
 /// These two hold for each scope.
 const MAX_FILES: usize = 20_000;
 const MAX_UPLOADS: usize = 16;
 const PIECE_BYTES: usize = 256 << 10;
-
-pub type Pieces = BoxStream<'static, io::Result<Bytes>>;
 
 pub struct Store {
     directory: PathBuf,
@@ -87,11 +87,16 @@ impl Store {
         Ok(found)
     }
 
-    /// The stream ends with an error if the blob is damaged.
-    pub async fn open(self: Arc<Self>, scope: Scope, digest: Digest) -> io::Result<Pieces> {
-        let file = tokio::fs::File::open(self.directory.join(scope.as_str()).join(digest.hex())).await?;
+    /// Reads a blob from an offset. A stream of the whole blob ends with an error if that is damaged.
+    pub async fn open(self: Arc<Self>, scope: Scope, digest: Digest, from: u64) -> io::Result<Pieces> {
+        let mut file = tokio::fs::File::open(self.directory.join(scope.as_str()).join(digest.hex())).await?;
+        file.seek(SeekFrom::Start(from)).await?;
+        let mut pieces = ReaderStream::with_capacity(file, PIECE_BYTES);
+        if from > 0 {
+            return Ok(pieces.boxed());
+        }
         Ok(Box::pin(async_stream::stream! {
-            let (mut pieces, mut hasher) = (ReaderStream::with_capacity(file, PIECE_BYTES), Hasher::default());
+            let mut hasher = Hasher::default();
             while let Some(Ok(piece)) = pieces.next().await {
                 hasher.update(&piece);
                 yield Ok(piece);

@@ -66,7 +66,7 @@ async fn a_damaged_blob_is_removed_when_it_is_read() -> io::Result<()> {
     store.with(&Scope::cluster(), |files| files.write(&Blob::of(b"layer"), 0, b"layer")).await?;
     let file = directory.path().join("cluster").join(digest.hex());
     std::fs::write(&file, "lazer")?;
-    assert!(store.open(Scope::cluster(), digest).await?.try_collect::<Vec<_>>().await.is_err());
+    assert!(store.open(Scope::cluster(), digest, 0).await?.try_collect::<Vec<_>>().await.is_err());
     assert!(!file.exists());
     Ok(())
 }

@@ -134,7 +134,7 @@ impl Remote {
     }
 
     /// No more bytes than the descriptor says. Whoever stores them verifies them.
-    pub async fn blob(&self, blob: &Descriptor) -> Result<steady::Pieces, Failure> {
+    pub async fn blob(&self, blob: &Descriptor) -> Result<crate::pieces::Pieces, Failure> {
         let path = &format!("blobs/{}", valid(&blob.digest)?);
         let size = u64::try_from(blob.size).unwrap_or_default();
         self.first(|host| host.can_pull, |session| steady::download(session, path.clone(), size)).await

@@ -1,21 +1,15 @@
-//! A blob from a registry that comes whole although connections break.
+//! Downloads a blob from a registry, and goes on where a connection breaks off.
 
 use std::io;
 use std::sync::Arc;
 
-use bytes::Bytes;
-use futures::stream::{BoxStream, StreamExt as _, TryStreamExt as _};
+use futures::stream::{StreamExt as _, TryStreamExt as _};
 use http::{Method, StatusCode};
 
 use super::error::RegistryError;
 use super::session::Session;
+use crate::pieces::{Pieces, resuming, skip};
 
-/// Breaks after each other without a single byte between them.
-const MAX_BREAKS: u32 = 5;
-
-pub type Pieces = BoxStream<'static, io::Result<Bytes>>;
-
-/// Goes on where a connection breaks off. Whether the whole is right is for whoever stores it to tell.
 pub async fn download(session: Arc<Session>, path: String, size: u64) -> Result<Pieces, RegistryError> {
     let first = open(&session, &path, 0).await?;
     let reopen = move |from| {
@@ -29,107 +23,4 @@ async fn open(session: &Session, path: &str, from: u64) -> Result<Pieces, Regist
     let response = session.request(Method::GET, path, from).await?;
     let unwanted = if response.status() == StatusCode::PARTIAL_CONTENT { 0 } else { from };
     Ok(skip(response.bytes_stream().map_err(|error| io::Error::other(RegistryError::from(error))).boxed(), unwanted))
-}
-
-/// `reopen` returns what follows so many bytes.
-fn resuming<Opening>(
-    size: u64,
-    first: Pieces,
-    reopen: impl Fn(u64) -> Opening + Send + 'static,
-) -> impl futures::Stream<Item = io::Result<Bytes>> + Send
-where
-    Opening: Future<Output = io::Result<Pieces>> + Send,
-{
-    async_stream::stream! {
-        let mut pieces = first;
-        let mut got = 0;
-        let mut failures = 0;
-        loop {
-            let broken = match pieces.next().await {
-                Some(Ok(piece)) => {
-                    got += piece.len() as u64;
-                    if got > size {
-                        yield Err(io::Error::other(format!("it is larger than the {size} bytes that its manifest says")));
-                        return;
-                    }
-                    // What is skipped after a break is no progress.
-                    if !piece.is_empty() {
-                        failures = 0;
-                    }
-                    yield Ok(piece);
-                    continue;
-                }
-                None if got >= size => return,
-                None => io::Error::from(io::ErrorKind::UnexpectedEof),
-                // All is there: what is wrong is the content.
-                Some(Err(error)) if got >= size => {
-                    yield Err(error);
-                    return;
-                }
-                Some(Err(error)) => error,
-            };
-            loop {
-                failures += 1;
-                if failures > MAX_BREAKS {
-                    yield Err(broken);
-                    return;
-                }
-                tokio::time::sleep(super::retry::BACKOFF.after(failures)).await;
-                match reopen(got).await {
-                    Ok(rest) => {
-                        tracing::info!(from = got, of = size, "a broken download goes on");
-                        pieces = rest;
-                        break;
-                    }
-                    Err(error) => tracing::debug!(%error, "a broken download cannot go on yet"),
-                }
-            }
-        }
-    }
-}
-
-/// For registries that know no parts.
-fn skip(pieces: Pieces, bytes: u64) -> Pieces {
-    let mut left = bytes;
-    pieces
-        .map(move |piece| {
-            piece.map(|mut piece| {
-                let gone = left.min(piece.len() as u64);
-                left -= gone;
-                piece.split_off(usize::try_from(gone).unwrap_or(piece.len()))
-            })
-        })
-        .boxed()
-}
-
-#[cfg(test)]
-mod tests {
-    use futures::stream;
-
-    use super::*;
-
-    const TEXT: &[u8] = b"a blob that comes in several parts";
-
-    fn parts(from: usize, until: usize, breaks: bool) -> Pieces {
-        let pieces = TEXT[from..until].chunks(5).map(|piece| Ok(Bytes::from_static(piece)));
-        let end = breaks.then(|| Err(io::Error::from(io::ErrorKind::ConnectionReset)));
-        stream::iter(pieces.chain(end).collect::<Vec<_>>()).boxed()
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn what_broke_off_goes_on() {
-        let again = |from: u64| async move {
-            let from = usize::try_from(from).expect("small");
-            Ok(if from < 20 { parts(from, 20, true) } else { skip(parts(0, TEXT.len(), false), from as u64) })
-        };
-        let whole: Vec<Bytes> = resuming(TEXT.len() as u64, parts(0, 10, false), again)
-            .map(|piece| piece.expect("a piece"))
-            .collect()
-            .await;
-        assert_eq!(whole.concat(), TEXT);
-
-        let never = |_| async { Err::<Pieces, _>(io::Error::from(io::ErrorKind::ConnectionRefused)) };
-        let last = resuming(TEXT.len() as u64, parts(0, 10, true), never).collect::<Vec<_>>().await.pop();
-        assert!(last.is_some_and(|last| last.is_err()));
-    }
 }

@@ -4,10 +4,11 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::TryStreamExt as _;
 use keelson_images::catalog::Content;
 use keelson_images::placement::is_kept_by;
-use keelson_images::protocol::{Hold, Route};
+use keelson_images::protocol::Hold;
 use keelson_images::{Blob, MAX_DOCUMENTS, Scope};
 use keelson_process::BoxError;
 use nodeagent_host::fairness::KeyedSemaphore;
@@ -38,6 +39,7 @@ impl Holder {
     pub async fn hold(self: Arc<Self>, Hold { content: Content { scope, top }, sources }: Hold) -> io::Result<u64> {
         let key = format!("{}/{}", scope.as_str(), top.digest);
         let _turn = tokio::time::timeout(MAX_QUEUE_TIME, self.turns.acquire(&key)).await?;
+        let sources = self.peers.in_order(sources);
         // Each round fetches what the documents of the one before have named.
         for _ in 0..MAX_DOCUMENTS + 2 {
             let top = top.clone();
@@ -66,15 +68,21 @@ impl Holder {
         Err(io::Error::other(why))
     }
 
+    /// Goes on where an earlier attempt has ended, whichever node that was with.
     async fn copy(&self, node: &str, scope: &Scope, blob: &Blob) -> io::Result<()> {
-        let mut pieces = self.peers.open(node, &Route::Pushed(scope.clone(), blob.digest.clone()), blob.size).await?;
+        let write = |offset, piece: Bytes| {
+            let blob = blob.clone();
+            self.peers.store.with(scope, move |files| files.write(&blob, offset, &piece))
+        };
         // The first write is empty, which is all that an empty blob gets.
-        let (mut next, mut offset) = (Some(bytes::Bytes::new()), 0);
+        let mut offset = write(0, Bytes::new()).await?;
+        let mut pieces = self.peers.open_pushed(node, scope, blob, offset).await?;
+        let mut next = pieces.try_next().await?;
         while let Some(piece) = next {
-            let (blob, length) = (blob.clone(), piece.len() as u64);
+            let length = piece.len() as u64;
             // Reading ahead lets the source reach the end of a damaged blob, and remove it.
             next = pieces.try_next().await?;
-            self.peers.store.with(scope, move |files| files.write(&blob, offset, &piece)).await?;
+            write(offset, piece).await?;
             offset += length;
         }
         Ok(())

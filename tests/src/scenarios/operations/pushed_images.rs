@@ -27,7 +27,11 @@ pub fn run_everywhere() -> Result<()> {
     push(&server, &self_checking("one")?, APP, &[])?;
     assert!(push(&server, &self_checking("one")?, APP, &[])?.contains("sent 0 B"));
     start(&beta, &server.invitation("worker")?)?;
+    // Each connection to the holder breaks before it has carried the layer.
+    let breaks = "type filter hook output priority 0; tcp dport 10250 ct bytes > 300000 counter reject with tcp reset;";
+    beta.shell(&format!("nft 'add table inet breaks {{ chain out {{ {breaks} }}; }}'"))?;
     assert_eq!(outcome(&server, "default", "beta", APP, "IfNotPresent")?, "one");
+    assert!(!beta.shell("nft list table inet breaks; nft delete table inet breaks")?.contains("packets 0 "));
 
     let (plugin, file, kubeconfig) = (program("kubectl-keelson")?, path(&server, "two.tar"), path(&server, "remote"));
     fs::write(&file, self_checking("two")?.as_docker_saves_it(APP)?)?;
