@@ -16,6 +16,9 @@ pub struct Cloud {
     /// Public IP addresses of the node, which Ingresses and LoadBalancer Services then show. They need not be on an interface.
     #[arg(long, value_name = "IP", value_delimiter = ',', value_parser = external_ip)]
     node_external_ip: Vec<IpAddr>,
+    /// Public IP address for its family if --node-external-ip names none. The supervisor sets it.
+    #[arg(long, value_name = "IP", hide = true)]
+    default_external_ip: Option<IpAddr>,
 }
 
 fn provider(text: &str) -> Result<String, &'static str> {
@@ -64,11 +67,28 @@ impl Cloud {
             return;
         }
         let addresses = wanted.addresses.get_or_insert_default();
-        for ip in &self.node_external_ip {
+        let is_given = |default: &IpAddr| self.node_external_ip.iter().any(|ip| ip.is_ipv6() == default.is_ipv6());
+        for ip in self.node_external_ip.iter().chain(self.default_external_ip.iter().filter(|ip| !is_given(ip))) {
             let address = NodeAddress { type_: "ExternalIP".to_owned(), address: ip.to_string() };
             if !addresses.contains(&address) {
                 addresses.push(address);
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_default_external_address_yields_to_a_given_one_of_its_family() {
+        for (given, shown) in [("192.0.2.2", "192.0.2.2"), ("2001:db8::2", "2001:db8::2 192.0.2.1")] {
+            let (node_external_ip, default_external_ip) = (Vec::from_iter(given.parse()), Some([192, 0, 2, 1].into()));
+            let (cloud, mut status) =
+                (Cloud { node_external_ip, default_external_ip, ..Cloud::default() }, NodeStatus::default());
+            cloud.set_addresses(&NodeStatus::default(), &mut status);
+            assert_eq!(Vec::from_iter(status.addresses.into_iter().flatten().map(|it| it.address)).join(" "), shown);
         }
     }
 }

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use k8s_openapi::api::core::v1::{Node, Service};
 use keelson_client::ObjectKey;
 use keelson_client::informer::Snapshot;
+use keelson_formats::family::Family;
 use keelson_objects::virtual_ips::EXCLUDED_LABEL;
 use keelson_routing::backend_tls::CaSource;
 use keelson_routing::forward::{ListenerPort, Transport};
@@ -34,17 +35,13 @@ pub struct Offer {
 impl Offer {
     pub fn of(node: &Node) -> Option<Offer> {
         let ports = Some(published::all_ports_of(node)).filter(|ports| !ports.is_empty() && nodes::is_ready(node))?;
-        let all = node.status.as_ref()?.addresses.as_ref()?;
-        let of = |kind: &'static str| {
-            all.iter().filter(move |entry| entry.type_ == kind).filter_map(|entry| entry.address.parse::<IpAddr>().ok())
-        };
         let mut own = keelson_client::cloud::node_ips(node).into_iter();
         let primary = own.next()?;
         let secondary = own.find(|address| address.is_ipv6() != primary.is_ipv6());
         let internal: Vec<IpAddr> = [primary].into_iter().chain(secondary).collect();
-        let outside = |own: &IpAddr| of("ExternalIP").find(|it| it.is_ipv6() == own.is_ipv6()).unwrap_or(*own);
-        let external =
-            internal.iter().filter(|_| meta::label(&node.metadata, EXCLUDED_LABEL).is_none()).map(outside).collect();
+        let outside = |own: &IpAddr| nodes::address_for_clients(node, Family::of(*own));
+        let is_excluded = meta::label(&node.metadata, EXCLUDED_LABEL).is_some();
+        let external = internal.iter().filter(|_| !is_excluded).filter_map(outside).collect();
         Some(Offer { node: meta::name(&node.metadata).to_owned(), internal, external, ports })
     }
 

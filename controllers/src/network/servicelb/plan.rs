@@ -56,15 +56,8 @@ pub fn is_local(service: &Service) -> bool {
     service.spec.as_ref().and_then(|spec| spec.external_traffic_policy.as_deref()) == Some("Local")
 }
 
-/// The address of a node in each of the families: the one for the outside, if it has one.
 fn addresses(node: &Node, families: &[Family]) -> Vec<String> {
-    let all = node.status.iter().flat_map(|status| status.addresses.iter().flatten());
-    let of = |kind: &str, family: Family| {
-        all.clone()
-            .find(|one| one.type_ == kind && Family::of_text(&one.address) == family)
-            .map(|one| one.address.clone())
-    };
-    families.iter().filter_map(|family| of("ExternalIP", *family).or_else(|| of("InternalIP", *family))).collect()
+    families.iter().filter_map(|family| nodes::address_for_clients(node, *family)).map(|it| it.to_string()).collect()
 }
 
 /// What a node can do for these Services.
@@ -163,6 +156,7 @@ mod tests {
             node("a", true, &[("InternalIP", "10.0.0.1"), ("InternalIP", "fd00::1")]),
             node("c", false, &[("InternalIP", "10.0.0.3")]),
             excluded,
+            node("e", true, &[("InternalIP", &keelson_mesh::overlay_address("e", false).to_string())]),
         ];
         let mut service = balanced("web", 1);
         let addresses = |service: &Service| plan(service, &nodes, |node| node == "a").expect("no port is taken");

@@ -1,6 +1,7 @@
 //! One public server, two workers behind one NAT, and a third behind another NAT with the same private address as the first.
 //! Only the server reaches the fourth worker, as in a cloud's private network.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde_json::json;
@@ -37,6 +38,7 @@ pub fn story(fleet: &Fleet, [server, home, attic, branch, private]: &mut [Machin
     start(server, &NODES.map(|node| web_server(node, node)))?;
     all_reach_each_other(server)?;
     servers_call_workers(server)?;
+    statuses_show_what_clients_reach(server, private)?;
     branch.keelson("certs", &["renew"])?;
     volumes_are_moved_and_backed_up(server)?;
 
@@ -86,6 +88,22 @@ fn servers_call_workers(server: &Machine) -> Result<()> {
     eventually("the node has metrics", || server.kubectl("top node branch"))?;
     assert!(server.keelson("logs", &["tunnel", "--machine=branch"])?.contains("WireGuard"));
     until(1, "WireGuard from home to branch: relayed by node-1.", || server.keelson("why", &["node/home"]))
+}
+
+fn statuses_show_what_clients_reach(server: &Machine, private: &Machine) -> Result<()> {
+    server.kubectl("create ingress home --rule=/*=home:8080")?;
+    server.kubectl("expose pod home --name=balanced --type=LoadBalancer --port=8080")?;
+    let wanted = BTreeSet::from([server.address.as_str(), &private.address]);
+    eventually("the statuses have the addresses of the nodes that are not behind NAT", || {
+        for object in ["ingress/home", "service/balanced"] {
+            let shown =
+                server.kubectl(&format!("get {object} --output=jsonpath={{.status.loadBalancer.ingress[*].ip}}"))?;
+            if BTreeSet::from_iter(shown.split_whitespace()) != wanted {
+                return Err(format!("{object} has {shown}").into());
+            }
+        }
+        Ok(())
+    })
 }
 
 fn volumes_are_moved_and_backed_up(server: &Machine) -> Result<()> {
