@@ -20,12 +20,16 @@ use crate::view::{self, View};
 
 const MAX_FLOWS: usize = 2000;
 const HOUR: i64 = 3600;
+/// Ages are whole seconds of different clocks.
+const AGE_TOLERANCE: i64 = 2;
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Report {
     /// All nodes have counted for this long, up to the hour that they remember.
     counted_seconds: i64,
+    /// A pod is older than the counts, as after a reboot or a reload of the machine's firewall.
+    has_gap: bool,
     flows: Vec<Flow>,
     notes: Vec<String>,
     /// For who makes policies of the flows.
@@ -88,7 +92,11 @@ pub async fn flows(
             let time = duration(counted_seconds);
             warnings.push(format!("A node has counted connections for only {time}: earlier ones are not known."));
         }
-        Ok(Report { counted_seconds, flows: by_workload(view, &seen.traffic), warnings, notes: view.notes() })
+        let pods = seen.traffic.iter().flat_map(|it| [&it.client, &it.server]).filter_map(Party::pod);
+        let oldest = pods.map(|pod| view.age(pod.created)).max().unwrap_or(0);
+        let has_gap = counted_seconds < HOUR && oldest > counted_seconds + AGE_TOLERANCE;
+        let flows = by_workload(view, &seen.traffic);
+        Ok(Report { counted_seconds, has_gap, flows, warnings, notes: view.notes() })
     })
     .await
 }

@@ -9,6 +9,8 @@ use crate::error::{Error, Result};
 use crate::output::{self, Format};
 use crate::remote::{self, Remote, keelson_path};
 
+const GAP: &str = "Some pods are older than the counts, which a reboot or a reload of a node's firewall empties. Their earlier connections are missing.";
+
 /// Show who has talked to whom, and write NetworkPolicies from that
 #[derive(Subcommand)]
 pub enum Action {
@@ -24,6 +26,8 @@ pub enum Action {
 #[serde(rename_all = "camelCase")]
 struct Report {
     counted_seconds: Option<u32>,
+    #[serde(default)]
+    has_gap: bool,
     flows: Vec<Flow>,
     notes: Vec<String>,
     #[serde(default)]
@@ -34,20 +38,21 @@ pub async fn network(options: &remote::Options, Action::Flows { policies }: Acti
     let remote = Remote::connect(options).await?;
     let namespace = if policies { &remote.namespace } else { options.namespace.as_deref().unwrap_or_default() };
     let received: Value = remote.get(&keelson_path("flows", &[("namespace", namespace)])).await?;
-    let Report { counted_seconds, flows, notes, warnings: of_server } = super::read(&received)?;
+    let Report { counted_seconds, has_gap, flows, notes, warnings: of_server } = super::read(&received)?;
     if !policies {
         return match options.output {
             Format::Json => output::json(&received),
-            Format::Text => output::lines(
-                table(&flows, counted_seconds).into_iter().chain(notes.iter().map(|it| format!("Note: {it}"))),
-            ),
+            Format::Text => {
+                let notes = notes.iter().map(String::as_str).chain(has_gap.then_some(GAP));
+                output::lines(table(&flows, counted_seconds).into_iter().chain(notes.map(|it| format!("Note: {it}"))))
+            }
         };
     }
     // A policy that lacks a connection cuts it off.
     if !notes.is_empty() {
         let error =
             Error::new(format!("no policies were written, as some connections may be missing. {}", notes.join(" ")));
-        return Err(error.hint("try again when `keelson network flows` prints no note"));
+        return Err(error.hint("try again when `keelson network flows` no longer says that"));
     }
     let (items, warnings) = policies::allowing(&flows, namespace).map_err(Error::new)?;
     of_server.into_iter().chain(warnings).for_each(output::warn);

@@ -1,6 +1,5 @@
 //! Asks a client for its certificate in the handshake, and reads what it presents.
 
-use std::fmt::Write as _;
 use std::sync::{Arc, LazyLock};
 
 use base64::Engine as _;
@@ -13,8 +12,8 @@ use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
-use x509_parser::objects::{oid_registry, oid2abbrev};
-use x509_parser::prelude::X509Name;
+
+use super::distinguished_name::rfc_2253;
 
 /// The CAs' names are hints, and a handshake has no room for many.
 const HINT_BYTES: usize = 16 << 10;
@@ -52,30 +51,6 @@ pub fn examine(chain: &[CertificateDer<'_>], auth: Arc<ClientAuth>, authority: A
     let is_admitted = auth.admits(values.get(1).map_or("", String::as_str));
     let values = values.into_iter().map_while(|value| value.try_into().ok()).collect();
     Checked { by: (auth, authority), outcome, is_admitted, values }
-}
-
-/// As OpenSSL prints it. The escapes keep a name's text from passing for another attribute.
-fn rfc_2253(name: &X509Name<'_>) -> String {
-    let mut parts = Vec::from_iter(name.iter().map(|part| {
-        let attributes = part.iter().map(|attribute| {
-            let kind = attribute.attr_type();
-            let mut text = oid2abbrev(kind, oid_registry()).map_or_else(|_| kind.to_id_string(), str::to_owned);
-            text = if text == "Email" { "emailAddress=".to_owned() } else { text + "=" };
-            let value = attribute.as_slice();
-            for (index, &byte) in value.iter().enumerate() {
-                let is_at_edge = (index == 0 && b"# ".contains(&byte)) || (index + 1 == value.len() && byte == b' ');
-                match byte {
-                    ..b' ' | 0x7f.. => _ = write!(text, "\\{byte:02X}"),
-                    _ if is_at_edge || b",+\"\\<>;".contains(&byte) => text.extend(['\\', byte.into()]),
-                    _ => text.push(byte.into()),
-                }
-            }
-            text
-        });
-        attributes.collect::<Vec<_>>().join("+")
-    }));
-    parts.reverse();
-    parts.join(",")
 }
 
 /// As nginx's `$ssl_client_escaped_cert`.

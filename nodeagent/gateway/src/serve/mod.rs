@@ -9,6 +9,7 @@ mod client_certificate;
 mod compress;
 mod connection;
 pub mod dial;
+mod distinguished_name;
 mod download;
 mod errors;
 mod failure;
