@@ -32,7 +32,7 @@ pub use trace::trace;
 pub use view::spans::for_server as spans;
 pub use why::why;
 #[doc(hidden)]
-pub use {flows::flows, view::servers::for_server as observed};
+pub use {flows::flows, view::machines::ask_supervisor, view::servers::for_server as observed};
 
 /// What the handlers share.
 #[derive(Default)]

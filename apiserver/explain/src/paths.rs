@@ -26,6 +26,12 @@ pub struct Fault {
 pub enum Symptom {
     /// These are all closed ports of the receiver, so that a machine which is cut off is one fault.
     Closed(BTreeSet<u32>),
+    /// The same, while the machine replies to echoes, and so something filters these ports.
+    Filtered(BTreeSet<u32>),
+    /// The tunnels and the Nodes report these three.
+    NoKey,
+    NoTunnelPath,
+    NoHandshake,
     RouteBlocked,
     TunnelBlocked,
     NotForwarded,
@@ -35,7 +41,56 @@ pub enum Symptom {
     Delay,
 }
 
+#[derive(Default)]
+pub struct Survey {
+    pub faults: Vec<Fault>,
+    /// The senders and receivers between which the pod network has carried a probe and its reply.
+    working: BTreeSet<(String, String)>,
+}
+
+impl Survey {
+    pub fn of(paths: &[Path]) -> Survey {
+        let working =
+            paths.iter().filter(|path| matches!(path.layer(), Layer::Route | Layer::Pod) && path.received > 0);
+        Survey { faults: find(paths), working: working.map(|path| (path.from.clone(), path.to.clone())).collect() }
+    }
+
+    pub fn carries(&self, one: &str, other: &str) -> bool {
+        [(one, other), (other, one)].iter().any(|(from, to)| self.working.contains(&((*from).into(), (*to).into())))
+    }
+
+    /// Adds the faults that the tunnels report, unless a probe has passed just now. They explain the probes that were lost.
+    pub fn add_reported(&mut self, broken: Vec<(Symptom, &String, &String)>) {
+        let mut found = BTreeMap::<Symptom, Vec<Path>>::new();
+        for (symptom, from, to) in broken.into_iter().filter(|(_, from, to)| !self.carries(from, to)) {
+            found.entry(symptom).or_default().push(Path { from: from.clone(), to: to.clone(), ..Path::default() });
+        }
+        let reported = Vec::from_iter(found.into_iter().filter_map(|(symptom, paths)| fault(symptom, paths)));
+        let is_explained = |path: &Path| match path.layer() {
+            // The sender may be an API server without a node.
+            Layer::Port => is_in_tunnel(path) && reported.iter().any(|fault| fault.touches(&path.to)),
+            _ => reported.iter().any(|fault| fault.joins(&path.from, &path.to)),
+        };
+        let others = std::mem::take(&mut self.faults).into_iter().filter_map(|Fault { symptom, mut paths, .. }| {
+            paths.retain(|path| !is_explained(path));
+            fault(symptom, paths)
+        });
+        self.faults = Vec::from_iter(others);
+        self.faults.extend(reported);
+    }
+}
+
+/// Returns true if the path is encrypted. The address of a node behind NAT exists only in the encrypted network.
+pub fn is_in_tunnel(path: &Path) -> bool {
+    let is_overlay = path.address.parse().is_ok_and(|address| keelson_mesh::is_overlay_address(&path.to, address));
+    is_overlay || !path.wireguard.is_empty()
+}
+
 impl Fault {
+    pub fn joins(&self, one: &str, other: &str) -> bool {
+        self.paths.iter().any(|path| [(one, other), (other, one)].contains(&(&path.from, &path.to)))
+    }
+
     pub fn receivers(&self) -> BTreeSet<&String> {
         self.paths.iter().map(|path| &path.to).collect()
     }
@@ -45,7 +100,7 @@ impl Fault {
     }
 
     pub fn is_pod_network(&self) -> bool {
-        !matches!(self.symptom, Symptom::Closed(_))
+        !matches!(self.symptom, Symptom::Closed(_) | Symptom::Filtered(_))
     }
 
     pub fn loss_percent(&self) -> u32 {
@@ -66,7 +121,7 @@ impl fmt::Display for Fault {
     }
 }
 
-pub fn find(paths: &[Path]) -> Vec<Fault> {
+fn find(paths: &[Path]) -> Vec<Fault> {
     let mut echoes = BTreeMap::<_, Vec<&Path>>::new();
     for path in paths.iter().filter(|path| path.layer() != Layer::Port && path.sent > 0) {
         echoes.entry((&path.from, &path.to, path.address.contains(':'))).or_default().push(path);
@@ -87,7 +142,15 @@ pub fn find(paths: &[Path]) -> Vec<Fault> {
     closed.retain(|path| path.is_refused || !lossy.iter().any(|it| it.from == path.from && it.to == path.to));
     for &path in &closed {
         let ports = closed.iter().filter(|it| it.to == path.to).map(|it| it.port).collect();
-        found.entry(Symptom::Closed(ports)).or_default().push(path.clone());
+        let is_echo =
+            |it: &Path| it.layer() == Layer::Node && it.received > 0 && (&it.from, &it.to) == (&path.from, &path.to);
+        let symptom = match paths.iter().any(is_echo) {
+            _ if path.is_refused => Symptom::Closed(ports),
+            true => Symptom::Filtered(ports),
+            false if is_in_tunnel(path) => Symptom::TunnelBlocked,
+            false => Symptom::Closed(ports),
+        };
+        found.entry(symptom).or_default().push(path.clone());
     }
     found.into_iter().filter_map(|(symptom, paths)| fault(symptom, paths)).collect()
 }

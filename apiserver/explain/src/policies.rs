@@ -45,6 +45,13 @@ impl End {
         End { address: pod.status.pod_ip.parse().ok(), pod: pod.into(), namespace }
     }
 
+    /// Only an ipBlock admits an address that is no pod's. `node` is the node that has it, if that is known.
+    pub fn outside(address: IpAddr, node: &str) -> End {
+        let mut pod = Pod::default();
+        pod.spec.node_name = node.to_owned();
+        End { pod: pod.into(), address: Some(address), namespace: None }
+    }
+
     /// A packet has shown what the labels of the namespace decide, so the caller need not be able to read them.
     fn unchecked(view: &Visible, pod: Rc<Pod>, address: Option<IpAddr>) -> End {
         let namespace = view.outline(NAMESPACES, "", &pod.namespace).unwrap_or_default();
@@ -73,8 +80,7 @@ impl End {
             Identity::Pod(pod) | Identity::HiddenPod(pod) => End::unchecked(view, pod.clone(), address),
             Identity::NameServer => End::component(view, "kube-dns", address),
             Identity::Gateway => End::component(view, GATEWAY, address),
-            // Only an ipBlock admits it.
-            _ => End { pod: Rc::default(), address, namespace: None },
+            _ => End::outside(party.address, ""),
         }
     }
 }

@@ -5,9 +5,11 @@
 
 pub mod components;
 pub mod history;
+pub mod machines;
 pub mod nodes;
 pub mod parties;
 pub mod paths;
+pub mod pushes;
 mod sealed;
 pub mod servers;
 mod services;

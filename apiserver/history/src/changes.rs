@@ -66,6 +66,8 @@ struct Change {
 struct Query {
     name: Name,
     since: i64,
+    /// It applies to the changes of many objects.
+    until: i64,
     limit: usize,
     /// Also what components wrote, and status.
     is_all: bool,
@@ -83,8 +85,9 @@ pub async fn list(history: &Arc<History>, caller: &Caller, parameters: &Paramete
             })?,
         };
     let since = Some(parameters.get("since")).filter(|text| !text.is_empty()).map_or(Ok(0), past::time)?;
+    let until = Some(parameters.get("until")).filter(|text| !text.is_empty()).map_or(Ok(i64::MAX), past::time)?;
     let is_all = parameters.get("all") == "true" || !name.name.is_empty();
-    let query = Query { name, since, limit, is_all, shows_secrets: parameters.get("secrets") == "true" };
+    let query = Query { name, since, until, limit, is_all, shows_secrets: parameters.get("secrets") == "true" };
     let _turn = QUERIES.take(&caller.user).await;
     let whole = history.view(&caller.cluster).await?;
     let view = Arc::new(whole.of_namespace(&query.name.namespace));
@@ -146,7 +149,16 @@ impl Page<'_> {
 
     async fn of_all(&mut self, caller: &Caller) -> Result<(), StatusError> {
         let mut listable = rights::Listable::of(self.history, self.view, caller);
-        for span in self.view.spans.iter().rev().copied().take_while(|span| span.until >= self.query.since) {
+        let Query { since, until, .. } = *self.query;
+        for span in self
+            .view
+            .spans
+            .iter()
+            .rev()
+            .copied()
+            .filter(|span| span.since <= until)
+            .take_while(|span| span.until >= since)
+        {
             let query = self.query.clone();
             let scan = self.history.read(self.view, move |history, view| {
                 let Name { group, resource, namespace, .. } = &query.name;
@@ -159,7 +171,8 @@ impl Page<'_> {
                     (namespace.is_empty() || own_namespace == namespace)
                         && if resource.is_empty() { query.is_all || !is_noise } else { is_named }
                 };
-                let is_wanted = |record: &Record| record.time >= query.since && (query.is_all || is_deliberate(record));
+                let is_wanted =
+                    |record: &Record| (since..=until).contains(&record.time) && (query.is_all || is_deliberate(record));
                 view.steps(&span, |key| history.names.split(key).is_some_and(is_key), is_wanted)
             });
             let mut allowed = Vec::new();

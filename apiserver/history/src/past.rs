@@ -70,6 +70,17 @@ pub(super) async fn moment(history: &Arc<History>, view: &Arc<View>, when: When)
     history.read(view, move |_, view| view.moment(when)).await?.map_err(StatusError::gone)
 }
 
+/// Returns about when the store wrote a revision that the history does not record, in seconds since the epoch.
+///
+/// That is the time of the next record, if few revisions lie between. Heartbeats take revisions too, so those few are minutes at most.
+#[doc(hidden)]
+pub async fn time_near(history: &Arc<History>, cluster: &Cluster, revision: i64) -> Result<Option<i64>, StatusError> {
+    const MAX_REVISIONS_BETWEEN: i64 = 200;
+    let view = history.view(cluster).await?;
+    let next = history.read(&view, move |_, view| view.first_after(revision)).await?;
+    Ok(next.filter(|(next, _)| next - revision <= MAX_REVISIONS_BETWEEN).map(|(_, time)| time / 1_000_000))
+}
+
 pub(super) fn left_out(namespace: &str) -> String {
     format!("the history no longer has the namespace {namespace} of that time: it took more space than others")
 }

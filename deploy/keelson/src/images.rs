@@ -120,11 +120,17 @@ async fn reset(layout: &Layout) -> Result<()> {
     Ok(())
 }
 
-/// For `keelson status`: what the nodes' agents report of images and volumes, and what a reset has lost on this machine.
-pub fn problems<'a>(layout: &Layout, cluster: &Cluster, nodes: impl Iterator<Item = &'a Node>) -> Vec<String> {
+/// For `keelson status`: what a reset of containerd has lost on this machine, and what keeps containerd from starting.
+pub fn problems(layout: &Layout, cluster: &Cluster) -> Vec<String> {
     let mut problems: Vec<String> =
         cluster.node_names().iter().flat_map(|node| loaded_images::problems(layout, node)).collect();
     problems.extend(runtime::problems(layout, cluster));
+    problems
+}
+
+/// For `keelson status`: what the nodes' agents report of images and volumes.
+pub fn damage_of_nodes<'a>(nodes: impl Iterator<Item = &'a Node>) -> Vec<String> {
+    let mut problems = Vec::new();
     for node in nodes {
         let name = node.metadata.name.as_deref().unwrap_or_default();
         let conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());

@@ -9,6 +9,7 @@ use k8s_openapi::api::core::v1::NodeCondition;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use keelson_files::damage::{Failure, examine};
 use keelson_objects::storage::damage::{IMAGES_DAMAGED, PODS_STALLED, RUNTIME_RESET_FILE, VOLUMES_LOST};
+use keelson_questions::findings::{Finding, Shortage};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -34,8 +35,10 @@ struct State {
     /// The images that cannot be repaired from what is on the node, and when each was last asked for.
     images: BTreeMap<String, Instant>,
     volumes: BTreeSet<String>,
-    /// The shims and volumes that do not respond, each with its pod.
-    stalled: BTreeSet<String>,
+    /// The shims and volumes that do not respond, each after its pod's namespace and name.
+    stalled: BTreeSet<[String; 3]>,
+    /// The eviction thresholds that were met at the last reading.
+    shortages: Vec<Shortage>,
     /// A directory in which a write has failed for a fault of the disk.
     unwritable: Option<PathBuf>,
 }
@@ -86,7 +89,7 @@ impl Damage {
 
     /// `pod` is a namespace and a name.
     pub fn set_stalled(&self, pod: (&str, &str), what: &str, is_stalled: bool) {
-        let (stalled, entry) = (&mut self.state.lock().stalled, format!("{what}{}", of_pod(pod)));
+        let (stalled, entry) = (&mut self.state.lock().stalled, [pod.0, pod.1, what].map(str::to_owned));
         let has_changed = if is_stalled { stalled.insert(entry) } else { stalled.remove(&entry) };
         if has_changed {
             self.changed.notify_one();
@@ -95,7 +98,21 @@ impl Damage {
 
     /// The pod has ended, and waits for nothing any more.
     pub fn forget_pod(&self, pod: (&str, &str)) {
-        self.state.lock().stalled.retain(|entry| !entry.ends_with(&of_pod(pod)));
+        self.state.lock().stalled.retain(|[namespace, name, _]| (namespace.as_str(), name.as_str()) != pod);
+    }
+
+    #[doc(hidden)]
+    pub fn set_shortages(&self, shortages: Vec<Shortage>) {
+        self.state.lock().shortages = shortages;
+    }
+
+    /// Returns what the Node's conditions have only in words, or not at all.
+    #[doc(hidden)]
+    pub fn findings(&self) -> Vec<Finding> {
+        let state = self.state.lock();
+        let stalled =
+            state.stalled.iter().cloned().map(|[namespace, pod, part]| Finding::Stalled { namespace, pod, part });
+        state.shortages.iter().cloned().map(Finding::Shortage).chain(stalled).collect()
     }
 
     /// A file system that has met an error makes itself read-only, or shuts down.
@@ -147,10 +164,13 @@ impl Damage {
         state.images.retain(|_, wanted| wanted.elapsed() < IMAGE_WANTED);
         metrics::UNUSABLE.set(&["image"], state.images.len() as f64);
         metrics::UNUSABLE.set(&["volume"], state.volumes.len() as f64);
+        let stalled = Vec::from_iter(
+            state.stalled.iter().map(|[namespace, pod, part]| format!("{part} of pod {namespace}/{pod}")),
+        );
         let all: [(&str, &str, Vec<&String>); 3] = [
             (IMAGES_DAMAGED, "these images are damaged and could not be pulled", state.images.keys().collect()),
             (VOLUMES_LOST, "the directories of these PersistentVolumes are gone", state.volumes.iter().collect()),
-            (PODS_STALLED, "these do not respond", state.stalled.iter().collect()),
+            (PODS_STALLED, "these do not respond", stalled.iter().collect()),
         ];
         let condition = |(kind, what, names): (&str, &str, Vec<&String>)| {
             let known = previous.iter().find(|condition| condition.type_ == kind);
@@ -180,10 +200,6 @@ pub fn read_json<T: serde::de::DeserializeOwned>(path: &Path) -> Result<Option<T
         Err(error) if matches!(error.kind(), NotFound | NotADirectory) => Ok(None),
         text => Ok(Some(serde_json::from_slice(&text?)?)),
     })
-}
-
-fn of_pod((namespace, name): (&str, &str)) -> String {
-    format!(" of pod {namespace}/{name}")
 }
 
 fn is_of_the_disk(error: &std::io::Error) -> bool {

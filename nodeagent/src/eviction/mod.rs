@@ -91,6 +91,7 @@ impl Evictor {
             (finding.source == Source::Logs, finding.shortage.resource != Resource::Memory)
         });
 
+        self.context.runtime.damage().set_shortages(all.iter().map(|finding| survey.describe(finding)).collect());
         let shortages: Vec<_> = all.iter().map(|finding| finding.shortage).collect();
         let pressure = Pressure::of(&shortages);
         if pressure.disk {

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use keelson_process::BoxError;
+use keelson_questions::findings;
 use nodeagent_host::machine::pressure::{Level, Readings, Resource, Shortage};
 use nodeagent_host::machine::thresholds::Thresholds;
 use nodeagent_host::untrusted::blocking_within;
@@ -107,6 +108,26 @@ impl Survey {
             findings.extend(levels.shortages(&thresholds).into_iter().map(|shortage| Finding { source, shortage }));
         }
         findings
+    }
+
+    /// Adds how much of the resource there is, by which `keelson why` tells a mistaken threshold from a real shortage.
+    pub fn describe(&self, finding: &Finding) -> findings::Shortage {
+        let Shortage { resource, threshold, available } = finding.shortage;
+        let levels = self.0.iter().find(|it| it.source == finding.source).map(|it| it.levels).unwrap_or_default();
+        let (resource, level) = match resource {
+            Resource::Memory if finding.source == Source::Pods => (findings::Resource::PodMemory, levels.memory),
+            Resource::Memory => (findings::Resource::Memory, levels.memory),
+            Resource::Disk => (findings::Resource::Disk, levels.disk),
+            Resource::Inodes => (findings::Resource::Inodes, levels.inodes),
+            Resource::Pids => (findings::Resource::Pids, levels.pids),
+        };
+        findings::Shortage {
+            resource,
+            signal: finding.signal().to_owned(),
+            threshold,
+            available,
+            capacity: level.whole,
+        }
     }
 
     /// The files on all disks that are `short`. Devices may share their space, as the subvolumes of Btrfs do.

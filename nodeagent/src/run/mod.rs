@@ -2,6 +2,7 @@
 
 mod error;
 mod loops;
+mod published;
 mod settings;
 
 use std::net::{IpAddr, SocketAddr};

@@ -142,6 +142,7 @@ pub fn describe_node(
             (keelson_volume::standby::CAPABLE.to_owned(), "true".to_owned()),
             (keelson_fencing::CAPABLE.to_owned(), fencing_capability(options)?.to_owned()),
             (CONFIRMS.to_owned(), "true".to_owned()),
+            (keelson_questions::findings::AGENT_SETTINGS.to_owned(), super::published::settings(options)),
             (ATTACHED_BY_CONTROLLER.to_owned(), "true".to_owned()),
         ]
         .into(),

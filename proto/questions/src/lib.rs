@@ -5,11 +5,13 @@
 //!
 //! Releases run side by side during an upgrade. A question that a component cannot read gets an error as its reply.
 //!
-//! So the API server needs neither their crates nor a port of theirs.
+//! So the API server needs neither their crates nor a port of theirs. What it asks of machines is in `findings`.
 
 #![forbid(unsafe_code)]
 
 pub mod controllers;
+#[doc(hidden)]
+pub mod findings;
 pub mod scheduler;
 
 use serde::{Deserialize, Serialize};

@@ -46,7 +46,7 @@ objects! {
 }
 
 parts! {
-    Status { phase: String, message: String, conditions: Conditions }
+    Status { phase: String, message: String, conditions: Conditions, capacity: Amounts, allocatable: Amounts }
 
     WorkloadSpec {
         replicas: Option<i64>, selector: LabelSelector, template: Template,
@@ -75,13 +75,14 @@ parts! {
 
     ServiceSpec {
         r#type: String, selector: Texts, ports: Vec<ServicePort>, #[serde(rename = "clusterIP")] cluster_ip: String,
+        #[serde(rename = "clusterIPs")] cluster_ips: Vec<String>, #[serde(rename = "externalIPs")] external_ips: Vec<String>,
         external_name: String, publish_not_ready_addresses: bool, session_affinity: String,
         internal_traffic_policy: String, external_traffic_policy: String,
     }
     ServicePort { name: String, protocol: String, port: i64, target_port: PortRef }
     ServiceStatus { load_balancer: LoadBalancer, conditions: Conditions }
     LoadBalancer { ingress: Vec<Address> }
-    Address { ports: Vec<PortStatus> }
+    Address { ip: String, ports: Vec<PortStatus> }
     PortStatus { error: String }
     RouteSpec {
         rules: Vec<Rule>, default_backend: Backend, ingress_class_name: String,

@@ -39,7 +39,7 @@ parts! {
     Mount { name: String, mount_path: String, sub_path: String, read_only: bool }
     ContainerPort { name: String, protocol: String, container_port: i64 }
     Resources { limits: Amounts, requests: Amounts }
-    Amounts { cpu: String, memory: String, storage: String }
+    Amounts { cpu: String, memory: String, storage: String, #[serde(rename = "ephemeral-storage")] disk: String }
     Lifecycle { post_start: Option<Box<Probe>>, pre_stop: Option<Box<Probe>> }
     /// A probe or a lifecycle hook.
     Probe {
@@ -68,9 +68,11 @@ parts! {
 
     PodStatus {
         phase: String, reason: String, message: String, conditions: Conditions, start_time: Time, nominated_node_name: String,
-        #[serde(rename = "podIP")] pod_ip: String,
+        #[serde(rename = "podIP")] pod_ip: String, #[serde(rename = "hostIP")] host_ip: String,
+        #[serde(rename = "podIPs")] pod_ips: Vec<PodIp>,
         init_container_statuses: Vec<ContainerStatus>, container_statuses: Vec<ContainerStatus>,
     }
+    PodIp { ip: String }
     ContainerStatus { name: String, ready: bool, started: Option<bool>, restart_count: i64, state: States, last_state: States }
     States { waiting: Option<State>, running: Option<State>, terminated: Option<State> }
     State { reason: String, message: String, exit_code: i64, started_at: Time, finished_at: Time }

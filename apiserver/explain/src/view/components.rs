@@ -1,5 +1,7 @@
 //! What `why` asks of other processes. Each reply has only what the caller may know.
 
+use std::cell::RefCell;
+use std::collections::HashSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,12 +20,13 @@ use keelson_wire::observation::observer_client::ObserverClient;
 use keelson_wire::observation::{DialRequest, ExamineRequest};
 
 use super::history::{self, Change};
+use super::machines::{self, Findings};
 use super::nodes::{self, OfNodes};
 use super::{View, paths, servers};
 use crate::advisers::Adviser;
-use crate::model::Pod;
+use crate::model::{Pod, Time};
 use crate::objects::{NODES, PODS, Ref};
-use crate::paths::Fault;
+use crate::paths::Survey;
 use crate::reach::agents;
 use crate::request_info::RequestInfo;
 use crate::storage::health::Health;
@@ -41,7 +44,13 @@ pub trait Components {
     /// With `flows`, the reply has connections alone, and also those that were accepted.
     fn nodes(&self, namespace: &str, flows: bool) -> OfNodes;
     /// Probes the paths of these nodes, or without any those of the cluster.
-    fn paths(&self, nodes: &[&str]) -> Vec<Fault>;
+    fn paths(&self, nodes: &[&str]) -> Survey;
+    /// Returns what the agents of the ready nodes have found wrong.
+    fn agents(&self) -> Findings;
+    /// Returns what `keelson status` and `doctor` find on the machines of these nodes.
+    fn machines(&self, nodes: &[&str]) -> Findings;
+    /// Returns when the shared settings were changed.
+    fn settings_applied(&self) -> Vec<Time>;
     fn servers(&self) -> Observed;
     /// Returns why the authorizer would now deny the request of a service account in `namespace`, if it would.
     fn denial(&self, namespace: &str, access: &Access) -> Option<String>;
@@ -58,11 +67,17 @@ pub trait Components {
 }
 
 pub struct Live<'a> {
-    pub view: &'a View,
-    pub history: Option<Arc<History>>,
+    view: &'a View,
+    history: Option<Arc<History>>,
+    /// The nodes whose agents have let a call time out. More calls would use up the time that is needed to find out why.
+    silent: RefCell<HashSet<String>>,
 }
 
-impl Live<'_> {
+impl<'a> Live<'a> {
+    pub fn new(view: &'a View, history: Option<Arc<History>>) -> Live<'a> {
+        Live { view, history, silent: RefCell::default() }
+    }
+
     /// What a node knows of a pod takes the right to read the pod's log.
     fn ask_agent<Reply: Send + 'static>(
         &self,
@@ -70,7 +85,12 @@ impl Live<'_> {
         call: impl Future<Output = Result<Reply, StatusError>> + Send + 'static,
     ) -> Option<Reply> {
         let access = RequestInfo { subresource: "log", ..RequestInfo::get("", "pods", &pod.namespace, &pod.name) };
-        self.view.require(access).and_then(|()| self.view.wait(AGENT_TIMEOUT, call)).ok()
+        if self.view.require(access).is_err() || self.silent.borrow().contains(&pod.spec.node_name) {
+            return None;
+        }
+        let reply = self.view.wait(AGENT_TIMEOUT, async { Ok(call.await) });
+        self.silent.borrow_mut().extend(reply.is_err().then(|| pod.spec.node_name.clone()));
+        reply.ok()?.ok()
     }
 }
 
@@ -83,8 +103,20 @@ impl Components for Live<'_> {
         nodes::observe(self.view, namespace, flows)
     }
 
-    fn paths(&self, nodes: &[&str]) -> Vec<Fault> {
-        paths::faults(self.view, nodes)
+    fn paths(&self, nodes: &[&str]) -> Survey {
+        paths::survey(self.view, nodes)
+    }
+
+    fn agents(&self) -> Findings {
+        machines::of_agents(self.view)
+    }
+
+    fn machines(&self, nodes: &[&str]) -> Findings {
+        machines::of_supervisors(self.view, nodes)
+    }
+
+    fn settings_applied(&self) -> Vec<Time> {
+        self.history.iter().flat_map(|history| machines::settings_applied(self.view, history)).collect()
     }
 
     fn servers(&self) -> Observed {

@@ -15,8 +15,9 @@ use crate::model::Time;
 use crate::objects::{Ref, Resource};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// Longer values are compared by their hash, and not shown.
-const MAX_VALUE_LENGTH: usize = 100;
+/// Longer values are compared by their hash.
+const MAX_VALUE_LENGTH: usize = 2500;
+const MAX_SHOWN_LENGTH: usize = 100;
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -65,7 +66,18 @@ impl From<Box<RawValue>> for Text {
     }
 }
 
+impl Text {
+    pub fn string(&self) -> Option<String> {
+        if let Text::Short(json) = self { serde_json::from_str(json).ok() } else { None }
+    }
+}
+
 impl Change {
+    /// Returns true if one of the cluster's own components has made the change.
+    pub fn is_by_component(&self) -> bool {
+        ["system:kube-", "system:node:", "system:apiserver"].iter().any(|prefix| self.user.starts_with(prefix))
+    }
+
     pub fn object(&self) -> Ref {
         Ref::new(&self.kind, &self.namespace, &self.name)
     }
@@ -93,8 +105,8 @@ impl Display for Field {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let shown = [&self.old, &self.new].map(|text| match text {
             Text::Absent => Some("nothing"),
-            Text::Short(json) => Some(json.as_str()),
-            Text::Long(_) => None,
+            Text::Short(json) if json.len() <= MAX_SHOWN_LENGTH => Some(json.as_str()),
+            _ => None,
         });
         match shown {
             [Some(old), Some(new)] if !self.hidden => write!(formatter, "{} from {old} to {new}", self.path),

@@ -1,6 +1,6 @@
 //! Asks the nodes what they have lately seen, and keeps what concerns pods that the caller may observe.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -46,6 +46,8 @@ pub struct OfNodes {
     pub responses: Vec<Response>,
     /// The shortest time for which one of the nodes has counted flows.
     pub counted_seconds: Option<u32>,
+    /// The nodes that have responded with all that they observe.
+    pub complete: HashSet<String>,
     /// By node and UID: a node is believed only about its own pods. The empty UID stands for the machine.
     pods: HashMap<(String, String), OfPod>,
 }
@@ -81,6 +83,7 @@ pub fn combine(view: &Visible, namespace: &str, replies: Vec<(String, Observatio
     let is_wanted = |own: &str| (namespace.is_empty() || own == namespace) && view.may_observe(own);
     for (node, seen) in replies {
         names.push(node.clone());
+        all.complete.extend(seen.unseen.is_empty().then(|| node.clone()));
         all.counted_seconds = all.counted_seconds.into_iter().chain(seen.counted_seconds).min();
         for it in seen.connections {
             let (Ok(client), Ok(server), Some(seen)) = (it.client.parse(), it.server.parse(), it.seen) else {
@@ -136,7 +139,7 @@ fn chosen(view: &View, namespace: &str) -> Vec<Value> {
     if nodes.len() > MAX_NODES {
         let (pods, kind) = (view.entries_unchecked(PODS, namespace), view.kind(PODS));
         let used = pods.iter().filter_map(|pod| pod.field(kind.as_ref().ok()?, "spec.nodeName"));
-        let used: std::collections::HashSet<&str> = used.collect();
+        let used: HashSet<&str> = used.collect();
         nodes.sort_by_key(|node| !used.contains(node.name()));
         view.note(format!("Only {MAX_NODES} of {} nodes were asked what they have seen.", nodes.len()));
     }

@@ -14,7 +14,7 @@ use tokio::time::timeout;
 
 use super::{View, parsed};
 use crate::objects::{NODES, is_ready, mentions};
-use crate::paths::{self, Fault};
+use crate::paths::{self, Fault, Survey};
 use crate::reach::{agents, servers};
 
 const MAX_NODES: usize = 64;
@@ -29,35 +29,34 @@ struct Agent {
     port: u16,
 }
 
-/// Returns the faults of the paths that touch `nodes`, or without any, of all paths. Each call probes anew.
-pub fn faults(view: &View, nodes: &[&str]) -> Vec<Fault> {
+/// Probes the paths that touch `nodes`, or without any, all paths. Each call probes anew.
+pub fn survey(view: &View, nodes: &[&str]) -> Survey {
     if !view.may_list(NODES, "") {
-        return Vec::new();
+        return Survey::default();
     }
     let (agents, policies) =
         (chosen(view, nodes), view.entries_unchecked(("networking.k8s.io", "networkpolicies"), ""));
     let isolated = BTreeSet::from_iter(policies.iter().map(|policy| policy.namespace()));
     let request = DescribeRequest { isolated_namespaces: isolated.into_iter().map(str::to_owned).collect() };
-    let survey = || {
+    let probe = || {
         let (cluster, agents, request) = (view.caller.cluster.clone(), agents.clone(), request.clone());
         let probing = async move {
             Ok(<[_; 2]>::from(tokio::join!(probe_nodes(&cluster, &agents, &request), probe_members(&cluster, &agents))))
         };
         let probed = view.wait(4 * TIMEOUT, probing).unwrap_or_default().concat();
         paths::describe_wireguard(&probed, nodes).into_iter().for_each(|line| view.note(line));
-        let mut faults = paths::find(&probed);
-        faults.retain(|fault| nodes.is_empty() || nodes.iter().any(|node| fault.touches(node)));
-        faults
+        let mut survey = Survey::of(&probed);
+        survey.faults.retain(|fault| nodes.is_empty() || nodes.iter().any(|node| fault.touches(node)));
+        survey
     };
-    let first = survey();
-    if !first.iter().any(Fault::is_pod_network) {
+    let first = probe();
+    if !first.faults.iter().any(Fault::is_pod_network) {
         return first;
     }
     // A pod may have ended or a route may have been changing, so the fault has to show twice.
-    survey()
-        .into_iter()
-        .filter(|fault| first.iter().any(|it| it.symptom == fault.symptom || it.node == fault.node))
-        .collect()
+    let mut second = probe();
+    second.faults.retain(|fault| first.faults.iter().any(|it| it.symptom == fault.symptom || it.node == fault.node));
+    second
 }
 
 fn chosen(view: &View, wanted: &[&str]) -> Vec<Agent> {

@@ -18,8 +18,8 @@ const APPLY: i64 = 5;
 const PROVEN: i64 = 30;
 const MAX_CHANGES: usize = 2;
 
-/// Adds the last changes that can have brought each problem about.
-pub fn add_to<'a>(inquiry: &Inquiry, problems: impl Iterator<Item = &'a mut Problem>) {
+/// Adds the last changes that can have brought each problem about, and returns their revisions.
+pub fn add_to<'a>(inquiry: &Inquiry, problems: impl Iterator<Item = &'a mut Problem>) -> BTreeSet<i64> {
     let mut told = BTreeSet::new();
     // Any rollout meets the old pod's lock, and so would the one that goes back.
     let is_locked = |it: &Problem| matches!(it.cause, Cause::Pod(CrashedBySpec(.., LogHint::Locked)));
@@ -27,13 +27,13 @@ pub fn add_to<'a>(inquiry: &Inquiry, problems: impl Iterator<Item = &'a mut Prob
         let changes = suspects(inquiry, problem).into_iter().filter(|(change, _)| told.insert(change.revision));
         problem.details.extend(changes.map(|(change, may_undo)| describe(inquiry, change, may_undo)));
     }
+    told
 }
 
 /// Returns the newest first, each with whether to offer its undoing.
 fn suspects<'a>(inquiry: &'a Inquiry, problem: &Problem) -> Vec<(&'a Change, bool)> {
-    // The pods before the last in a chain are its clients, which have no part in the cause.
     let chain = problem.chain.iter().rev().map(|link| &link.object);
-    let pod = chain.clone().find(|it| it.kind == "Pod").and_then(|it| inquiry.find::<Pod>(&it.namespace, &it.name));
+    let pod = problem.pod(inquiry);
     let is_in_template = problem.cause.is(Tag::InTemplate) || problem.object.kind == "Pod";
     let template: Vec<Ref> = match &pod {
         _ if !is_in_template => Vec::new(),
@@ -117,6 +117,13 @@ pub fn conflicts(inquiry: &Inquiry, object: Option<&Meta>) -> Vec<Problem> {
     histories.filter_map(|history| conflict(inquiry, &history)).collect()
 }
 
+/// A component that clears one of Keelson's own annotations has carried out a request, such as a volume's rollback. Components also
+/// hand fields to each other, as in a failover, and an autoscaler goes up and down.
+fn is_undo((first, written): (&Change, &Field), (second, field): (&Change, &Field)) -> bool {
+    let is_request = field.is_below(&["metadata.annotations[keelson.dev/", "metadata.labels[keelson.dev/"]);
+    field.new == written.old && !(second.is_by_component() && (is_request || first.is_by_component()))
+}
+
 /// A person who takes a change back is no conflict. A program that takes another's back is one at the first time.
 fn conflict(inquiry: &Inquiry, changes: &[Change]) -> Option<Problem> {
     let mut by_path = BTreeMap::<&str, Vec<(&Change, &Field)>>::new();
@@ -126,13 +133,12 @@ fn conflict(inquiry: &Inquiry, changes: &[Change]) -> Option<Problem> {
         }
     }
     let conflicts = by_path.into_values().filter_map(|writes| {
-        let undos: Vec<_> = writes.windows(2).filter(|pair| pair[1].1.new == pair[0].1.old).collect();
+        let undos: Vec<_> = writes.windows(2).filter(|pair| is_undo(pair[0], pair[1])).collect();
         let &[(undone, _), (undoing, field)] = *undos.last()? else { return None };
         let is_other = (&undone.user, &undone.manager) != (&undoing.user, &undoing.manager);
         let is_by_tool = ["kubectl", "helm", "keelson"].iter().any(|tool| undoing.manager.starts_with(tool));
         let is_person = is_by_tool && !undoing.user.starts_with("system:");
-        // An autoscaler goes up and down.
-        let is_repeated = undos.len() >= 3 && (is_other || !undoing.user.starts_with("system:kube-"));
+        let is_repeated = undos.len() >= 3;
         let times = Times(Seen { count: undos.len() as u64, seconds_ago: inquiry.age(undoing.time).max(0) as u32 });
         let problem = WritersConflict(undone.author(), undoing.author(), field.path.clone(), times).at(undone.object());
         let problem = problem.detail(Detail::Sets(field.to_string())).advisory(!(is_repeated && is_other));

@@ -5,8 +5,8 @@ use std::collections::{BTreeSet, HashMap};
 use serde::{Serialize, Serializer};
 use serde_json::json;
 
-use super::causes::{Cause, Detail, Tag};
-use crate::model::{Any, Meta};
+use super::causes::{Cause, Detail, Preceding, RuledOut, Tag};
+use crate::model::{Any, Meta, Pod, Time};
 use crate::objects::{PODS, Ref};
 use crate::view::Visible;
 
@@ -65,6 +65,10 @@ pub struct Problem {
     /// Further objects that have a part in the cause. A question about one of them finds the problem too.
     pub involved: Vec<Ref>,
     pub is_advisory: bool,
+    pub ruled_out: Vec<RuledOut>,
+    /// When the problem began, if its own record says so. That of a pod is found later.
+    pub began: Time,
+    pub changes: Vec<Preceding>,
     key: String,
     is_shared: bool,
 }
@@ -76,9 +80,25 @@ pub trait Locate: Into<Cause> {
 
     fn at(self, object: Ref) -> Problem {
         let (details, log_source, log, chain, affected, involved, key, is_shared) = Default::default();
+        let (ruled_out, began, changes) = Default::default();
         let cause: Cause = self.into();
         let is_advisory = cause.is(Tag::Advisory);
-        Problem { cause, object, details, log_source, log, chain, affected, involved, is_advisory, key, is_shared }
+        Problem {
+            cause,
+            object,
+            details,
+            log_source,
+            log,
+            chain,
+            affected,
+            involved,
+            is_advisory,
+            ruled_out,
+            began,
+            changes,
+            key,
+            is_shared,
+        }
     }
 }
 
@@ -105,6 +125,31 @@ impl Problem {
         self
     }
 
+    pub fn ruling_out(mut self, other: impl Into<Option<RuledOut>>) -> Problem {
+        self.ruled_out.extend(other.into());
+        self
+    }
+
+    pub fn since(self, began: Time) -> Problem {
+        Problem { began, ..self }
+    }
+
+    /// Returns true if only the effect of something unknown was found. What lies behind a webhook is known from a detail.
+    pub fn is_symptom(&self) -> bool {
+        let explains = |it: &Detail| matches!(it, Detail::BehindWebhook(..) | Detail::NoWebhookService(_));
+        self.cause.is_symptom() && !self.details.iter().any(explains)
+    }
+
+    pub fn involved_nodes(&self) -> Vec<&str> {
+        self.involved.iter().filter(|it| it.kind == "Node").map(|it| &*it.name).collect()
+    }
+
+    /// Returns the pod at which the problem shows. The pods before the last in a chain are its clients, which have no part in the cause.
+    pub fn pod(&self, view: &Visible) -> Option<Pod> {
+        let pod = self.chain.iter().rev().map(|link| &link.object).find(|it| it.kind == "Pod")?;
+        view.find(&pod.namespace, &pod.name)
+    }
+
     pub fn advisory(self, is_advisory: bool) -> Problem {
         Problem { is_advisory, ..self }
     }
@@ -113,6 +158,10 @@ impl Problem {
     pub fn deepen(&mut self, cause: impl Into<Cause>) {
         self.details.insert(0, Detail::Effect(self.message()));
         self.cause = cause.into();
+    }
+
+    pub fn advice(&self) -> String {
+        self.cause.words(&self.object).1
     }
 
     pub fn message(&self) -> String {
@@ -126,8 +175,10 @@ impl Serialize for Problem {
         let entry = json!({
             "reason": self.cause.reason(), "object": self.object, "message": self.message(),
             "details": Vec::from_iter(self.details.iter().map(Detail::to_string)), "log": self.log,
-            "next": self.cause.words(&self.object).1, "chain": self.chain,
+            "next": self.advice(), "chain": self.chain,
             "affected": Vec::from_iter(self.affected.iter().take(MAX_AFFECTED)),
+            "symptom": self.is_symptom(), "ruledOut": Vec::from_iter(self.ruled_out.iter().map(RuledOut::to_string)),
+            "changes": Vec::from_iter(self.changes.iter().map(Preceding::to_string)),
         });
         entry.serialize(serializer)
     }

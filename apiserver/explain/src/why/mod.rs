@@ -3,8 +3,11 @@
 //! A check is a function from typed objects to [`causes`], which have all the wording. It hands on to the objects behind its own
 //! through [`Inquiry::follow`]. It does no I/O: what no object says, it gets from [`Components`]. A state that passes by itself, such as
 //! an image that is being pulled or a server that has not opened its port yet, is not a cause.
+//!
+//! What no check explains is reported as a [symptom](symptoms), with what was ruled out. The [`timeline`] adds what changed before it.
 
 mod admission;
+mod between_nodes;
 mod causes;
 mod changes;
 mod finding;
@@ -15,14 +18,17 @@ mod nodes;
 mod overview;
 mod pods;
 mod prelude;
+mod pressure;
 mod recorded;
 mod routes;
 mod sources;
 mod storage;
+mod symptoms;
 mod terminating;
 #[cfg(test)]
 #[path = "../../tests/causes/mod.rs"]
 mod tests;
+mod timeline;
 mod triage;
 mod workloads;
 
@@ -79,7 +85,7 @@ pub async fn why(
     let history = explain.history.clone();
     view::run(turn, (caller, explain.advisers.clone(), runtime.clone()), move |view| {
         let object = json.map(|json| Any::parse(json).ok_or_else(|| StatusError::internal("the metadata is invalid")));
-        report(view, &Live { view, history }, object.transpose()?.as_deref(), &parameters)
+        report(view, &Live::new(view, history), object.transpose()?.as_deref(), &parameters)
     })
     .await
 }
@@ -104,17 +110,22 @@ fn report(
         }
         (Some(object), _) => network::connection::between(&inquiry, object, parameters)?,
     };
-    nodes::add_paths(&inquiry, object, &mut finding.problems);
+    between_nodes::add_to(&inquiry, object, &mut finding.problems);
     let mut causes =
         finding::merged(view, nodes::store(&inquiry, object.is_none()).into_iter().chain(finding.problems));
     if causes.len() > MAX_CAUSES {
         view.note(format!("{} more are not shown.", counted(causes.len() - MAX_CAUSES, "cause")));
         causes.truncate(MAX_CAUSES);
     }
-    if object.is_some() {
+    if let Some(object) = object {
         causes.iter_mut().take(WITH_EVIDENCE).for_each(|problem| pods::add_evidence(&inquiry, problem));
+        symptoms::ask_machines(&inquiry, object, &mut causes);
     }
-    changes::add_to(&inquiry, causes.iter_mut().take(WITH_CHANGES));
+    let told = changes::add_to(&inquiry, causes.iter_mut().take(WITH_CHANGES));
+    for problem in causes.iter_mut().take(WITH_CHANGES) {
+        symptoms::rule_out_nodes(&inquiry, problem);
+        timeline::add_to(&inquiry, problem, &told);
+    }
     let (object, healthy) = (object.map(Meta::to_ref), causes.is_empty());
     Ok(Report { object, state: finding.state, healthy, allowed, causes, notes: view.notes() })
 }

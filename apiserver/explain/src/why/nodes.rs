@@ -1,34 +1,40 @@
-//! Nodes, the paths between them, their drains, and the store and backups of the servers.
-
-use std::collections::BTreeSet;
+//! Nodes, their drains, and the store and backups of the servers.
 
 use apiserver_core::backups::{self, Backups};
 use keelson_objects::storage::damage::{IMAGES_DAMAGED, PODS_STALLED, VOLUMES_LOST};
+use keelson_questions::findings::Finding as Found;
 use keelson_wire::observation::{Strain, strain::Kind};
 
 use super::prelude::*;
+use super::pressure;
 use crate::budgets::{Blocked, Budgets};
 use crate::storage::health::Alarm;
 
-/// Returns the problems in a node's conditions other than `Ready`.
-pub fn conditions(node: &Node) -> impl Iterator<Item = Problem> {
-    node.status.conditions.0.iter().filter(|condition| condition.status == "True").filter_map(|condition| {
+/// Nodes that fall silent within so many seconds of each other have probably lost the same link or power.
+const TOGETHER: i64 = 60;
+
+/// Returns the problems in a node's status other than its condition `Ready`.
+fn conditions(inquiry: &Inquiry, node: &Node) -> Vec<Problem> {
+    let holding = node.status.conditions.0.iter().filter(|condition| condition.status == "True");
+    let problems = holding.filter_map(|condition| {
         let cause = match &*condition.r#type {
             "ProcessHung" => ProcessHung,
             // The others are as old as the agent's last report.
             _ if !node.is_ready() => return None,
             "PodTrafficBlocked" => PodTrafficBlocked,
-            "MemoryPressure" => MemoryPressure,
-            "DiskPressure" => DiskPressure,
-            "PIDPressure" => PIDPressure,
+            "MemoryPressure" | "DiskPressure" | "PIDPressure" => {
+                return Some(pressure::condition(inquiry, node, condition).since(condition.since));
+            }
             "NetworkUnavailable" => NetworkUnavailable,
             IMAGES_DAMAGED => ImagesDamaged,
             VOLUMES_LOST => VolumesLost,
             PODS_STALLED => PodsStalled,
             _ => return None,
         };
-        Some(cause(condition.message.clone()).of(node).shared(&node.name))
-    })
+        Some(cause(condition.message.clone()).of(node).shared(&node.name).since(condition.since))
+    });
+    let is_told = node.status.conditions.if_true("MemoryPressure").is_some() || !node.is_ready();
+    problems.chain(pressure::nothing_allocatable(node).filter(|_| !is_told)).collect()
 }
 
 pub fn strain(node: Ref, strain: &Strain) -> Option<Problem> {
@@ -54,7 +60,7 @@ fn strains(inquiry: &Inquiry, node: &Node) -> Vec<Problem> {
 /// Returns the limits of a pod's machine that can be behind its problem. A running container does not need the node's disks.
 pub fn behind(inquiry: &Inquiry, pod: &Pod, Problem { cause, .. }: &Problem) -> Vec<Problem> {
     let needs_disks = cause.is(Tag::FailedStart) || matches!(cause, Cause::Pod(MountFailed(_) | ImagePullFailed(..)));
-    let node = (needs_disks || cause.is(Tag::Symptom)).then(|| inquiry.find("", &pod.spec.node_name)).flatten();
+    let node = (needs_disks || cause.is(Tag::Failing)).then(|| inquiry.find("", &pod.spec.node_name)).flatten();
     let all = node.iter().flat_map(|node| strains(inquiry, node));
     all.filter(|it| needs_disks || matches!(it.cause, Cause::Node(NodeOutOfPids(..) | ConntrackFull(..)))).collect()
 }
@@ -65,31 +71,38 @@ pub fn node(inquiry: &Inquiry, node: &Node) -> Finding {
     }
     let cause = match node.status.conditions.get("Ready").map(|it| (it, Age(inquiry.age(it.since)))) {
         _ if node.is_ready() && node.spec.unschedulable => return drain(inquiry, node).and(strains(inquiry, node)),
-        _ if node.is_ready() => return Finding::new("is Ready", conditions(node)).and(strains(inquiry, node)),
+        _ if node.is_ready() => return Finding::new("is Ready", conditions(inquiry, node)).and(strains(inquiry, node)),
         Some((ready, age)) if ready.status == "False" => NodeNotReady(age, ready.message.clone()),
         Some((_, age)) => AgentStopped(age),
         None => NoAgent,
     };
-    Finding::new("is NotReady", [cause.of(node)]).and(conditions(node))
+    let since = node.status.conditions.get("Ready").map(|ready| ready.since).unwrap_or_default();
+    let together = matches!(cause, AgentStopped(_)).then(|| silent_together(inquiry, node, since)).flatten();
+    Finding::new("is NotReady", [cause.of(node).since(since).detail(together)]).and(conditions(inquiry, node))
+}
+
+fn silent_together(inquiry: &Inquiry, node: &Node, since: Time) -> Option<Detail> {
+    let is_silent = |other: &Entry| other.name() != node.name && mentions(other, r#""status":"Unknown""#);
+    let others = Node::each(inquiry.is_direct().then(|| inquiry.search(NODES, "", is_silent)).into_iter().flatten());
+    let is_together =
+        |it: &Condition| it.status == "Unknown" && (inquiry.age(it.since) - inquiry.age(since)).abs() <= TOGETHER;
+    let together = others.filter(|other| other.status.conditions.get("Ready").is_some_and(is_together));
+    List::if_any(together.map(|other| other.to_ref())).map(Detail::SilentTogether)
 }
 
 /// Returns the problem for which a node evicts pods or takes no new ones.
 pub fn outage(inquiry: &Inquiry, node: &Node) -> Option<Problem> {
-    let repels = |it: &Problem| {
-        matches!(it.cause, Cause::Node(MemoryPressure(_) | DiskPressure(_) | PIDPressure(_) | NetworkUnavailable(_)))
-    };
-    if node.is_ready() { conditions(node).find(repels) } else { inquiry.follow(node).problems.into_iter().next() }
+    match node.is_ready() {
+        true => conditions(inquiry, node).into_iter().find(|problem| problem.cause.is(Tag::Repels)),
+        false => inquiry.follow(node).problems.into_iter().next(),
+    }
 }
 
 /// Finds what keeps a pod's node from running it.
 pub fn of_pod(inquiry: &Inquiry, pod: &Pod) -> Vec<Problem> {
     match inquiry.lookup::<Node>(NODES, "", &pod.spec.node_name) {
         Lookup::Found(node) if !node.is_ready() => Vec::from_iter(outage(inquiry, &node)),
-        Lookup::Found(node) => {
-            let stalled = node.status.conditions.if_true(PODS_STALLED).map_or("", |condition| &condition.message);
-            let parts = recorded::stalled_parts(stalled, pod).into_iter();
-            parts.map(|part| PartStalled(part.into()).of(pod).shared(&node.name)).collect()
-        }
+        Lookup::Found(node) => stalled(inquiry, pod, &node),
         Lookup::Missing => vec![NodeMissing(pod.to_ref()).at(pod.node())],
         // The pod's own events tell this much.
         Lookup::Hidden
@@ -101,51 +114,30 @@ pub fn of_pod(inquiry: &Inquiry, pod: &Pod) -> Vec<Problem> {
     }
 }
 
+fn stalled(inquiry: &Inquiry, pod: &Pod, node: &Node) -> Vec<Problem> {
+    let Some(condition) = node.status.conditions.if_true(PODS_STALLED) else { return Vec::new() };
+    let Some(findings) = inquiry.sources.findings(&node.name) else {
+        inquiry.note(format!("{} has {PODS_STALLED}: {}.", node.to_ref(), condition.message));
+        return Vec::new();
+    };
+    let parts = findings.iter().filter_map(|finding| match finding {
+        Found::Stalled { namespace, pod: name, part } if (namespace, name) == (&pod.namespace, &pod.name) => Some(part),
+        _ => None,
+    });
+    parts.map(|part| PartStalled(part.clone()).of(pod).shared(&node.name).since(condition.since)).collect()
+}
+
 /// Finds a firewall or a sysctl that the machine's supervisor has seen in the way of a pod's traffic. The paths of the pod's node are
 /// probed later, with all others.
 pub fn blocked_traffic(inquiry: &Inquiry, pod: &Pod) -> Option<Problem> {
     let node: Node = inquiry.find("", &pod.spec.node_name).filter(|_| !pod.spec.host_network)?;
     inquiry.nodes.borrow_mut().insert(node.name.clone());
-    conditions(&node).find(|problem| matches!(problem.cause, Cause::Node(PodTrafficBlocked(_))))
-}
-
-/// Probes the paths between nodes. The connections that get no response over a broken path become effects of its fault.
-pub fn add_paths(inquiry: &Inquiry, asked: Option<&Meta>, problems: &mut Vec<Problem>) {
-    let (followed, node) = (inquiry.nodes.take(), asked.filter(|it| it.group_and_kind() == ("", "Node")));
-    let faults = match node {
-        Some(node) => inquiry.sources.ask.paths(&[&node.name]),
-        None if !inquiry.is_direct() => inquiry.sources.ask.paths(&[]),
-        None if followed.is_empty() => return,
-        None => inquiry.sources.ask.paths(&Vec::from_iter(followed.iter().map(String::as_str))),
-    };
-    let is_about_nodes = inquiry.sources.namespace.is_empty();
-    for fault in faults.into_iter().filter(|fault| is_about_nodes || fault.is_pod_network()) {
-        let is_effect = |it: &Problem| {
-            let is_silence = matches!(
-                it.cause,
-                Cause::Network(NoResponse(..) | ConnectionFailed(_)) | Cause::Route(BackendSilent(_))
-            );
-            is_silence && fault.is_pod_network() && it.involved.iter().all(|node| fault.touches(&node.name))
-        };
-        let mut found = PathCause::from(fault.clone()).at(Ref::new("Node", "", &fault.node)).keyed(&fault);
-        // A fault that nothing was seen to suffer from does not go before a workload's own problems.
-        let index = if is_about_nodes { 0 } else { problems.iter().position(is_effect).unwrap_or(problems.len()) };
-        for effect in problems.extract_if(.., |it| is_effect(it)) {
-            if found.details.is_empty() {
-                found.details.push(Detail::Effect(effect.message()));
-                found.details.extend(effect.details);
-                (found.chain, found.log_source) = (effect.chain, effect.log_source);
-            }
-            found.affected.extend(effect.affected);
-        }
-        let tried = fault.paths.iter().map(|path| format!("{} to {} at {}", path.from, path.to, path.address));
-        found.details.insert(0, Detail::Tried(BTreeSet::from_iter(tried).into_iter().collect()));
-        problems.insert(index, found);
-    }
+    let blocked = node.status.conditions.if_true("PodTrafficBlocked").filter(|_| node.is_ready())?;
+    Some(PodTrafficBlocked(blocked.message.clone()).of(&node).shared(&node.name).since(blocked.since))
 }
 
 fn drain(inquiry: &Inquiry, node: &Node) -> Finding {
-    let (mut left, mut bare, mut problems) = (0, Vec::new(), Vec::from_iter(conditions(node)));
+    let (mut left, mut bare, mut problems) = (0, Vec::new(), conditions(inquiry, node));
     for pod in Pod::each(inquiry.pods_on(&node.name)) {
         if matches!(pod.controller_kind(), Some("DaemonSet" | "Node")) || (pod.has_ended() && !pod.is_leaving()) {
             continue;

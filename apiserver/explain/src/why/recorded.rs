@@ -1,6 +1,6 @@
 //! Reads the messages that have no reason beside them: those whose wording is upstream's, a registry's or runc's.
 //!
-//! No check searches a component's message itself. What Keelson words in its own way has a reason, a label or an annotation.
+//! No check searches a component's message itself. What Keelson words in its own way has a reason, an annotation or a finding.
 
 use crate::model::{Container, Pod, non_empty};
 use crate::objects::{ACCOUNTS, CONFIG_MAPS, Resource, SECRETS};
@@ -62,14 +62,11 @@ pub fn preemptor(message: &str) -> Option<&str> {
 pub enum PullError {
     Denied,
     NotFound,
-    /// The holders of a pushed image have failed.
-    NotHeld,
 }
 
 pub fn pull_error(message: &str) -> (&str, Option<PullError>) {
     let error = between(message, "ErrImagePull: ", "").unwrap_or(message);
     let phrases = [
-        ("no node gives the blob", PullError::NotHeld),
         ("unauthorized|denied|authorization|forbidden|credentials", PullError::Denied),
         ("not found|manifest unknown|invalid reference|couldn't parse", PullError::NotFound),
     ];
@@ -155,10 +152,14 @@ pub fn lacking<'a>(message: &'a str, pod: &'a Pod) -> Option<(Resource<'static>,
     )
 }
 
-/// Reads the list in a node's condition `PodsStalled`, whose format that constant specifies.
-pub fn stalled_parts<'a>(message: &'a str, pod: &Pod) -> Vec<&'a str> {
-    let suffix = format!(" of pod {}/{}", pod.namespace, pod.name);
-    between(message, ": ", "").unwrap_or_default().split(", ").filter(|part| part.ends_with(&suffix)).collect()
+/// Returns the resource and the threshold for which a node has evicted a pod.
+pub fn eviction_threshold(message: &str) -> Option<(&str, &str)> {
+    between(message, "The node was low on resource: ", ".").zip(between(message, "Threshold quantity: ", ","))
+}
+
+/// Returns true if a pod was evicted for a limit in its own spec.
+pub fn is_over_own_limit(message: &str) -> bool {
+    message.contains(" exceed")
 }
 
 pub fn has_default_memory_limit(pod: &Pod) -> bool {

@@ -1,4 +1,4 @@
-//! What the nodes, the API servers and the history have seen. Each is asked when it is first needed, and once for a request.
+//! What the nodes, the API servers, the store and the history know. Each is asked when it is first needed, and once for a request.
 
 use std::cell::{OnceCell, RefCell};
 use std::collections::{HashMap, HashSet};
@@ -6,15 +6,19 @@ use std::rc::Rc;
 
 use apiserver_core::observed::Observed;
 use jiff::SignedDuration;
+use keelson_corefile::Rules;
+use keelson_questions::findings::Finding;
 use keelson_wire::node::listeners_response::Listener;
 
 use crate::cache::Entry;
-use crate::model::Pod;
-use crate::objects::{Ref, Resource, values_after};
-use crate::view::Visible;
+use crate::model::{Config, Pod, Time};
+use crate::objects::{CONFIG_MAPS, Ref, Resource, SERVICES, values_after};
 use crate::view::components::Components;
 use crate::view::history::Change;
+use crate::view::machines::Findings;
 use crate::view::nodes::OfNodes;
+use crate::view::pushes::{Pushed, Pushes};
+use crate::view::{Lookup, Visible};
 
 /// How far back a change counts as recent.
 const RECENT: SignedDuration = SignedDuration::from_hours(1);
@@ -22,6 +26,8 @@ const MAX_RECENT_CHANGES: &str = "500";
 const MAX_CHANGES_PER_OBJECT: &str = "100";
 /// Objects whose own history is read.
 const MAX_HISTORIES: usize = 30;
+/// Spans of time in which all changes are read.
+const MAX_WINDOWS: usize = 4;
 /// Pods whose agents are asked what they listen on.
 const MAX_INSPECTIONS: usize = 60;
 /// Workloads of which one pod gets a closer look, although its status is well.
@@ -40,6 +46,11 @@ struct Known {
     nodes: OnceCell<OfNodes>,
     servers: OnceCell<Observed>,
     recent: OnceCell<Vec<Change>>,
+    windows: RefCell<HashMap<[i64; 2], Rc<[Change]>>>,
+    findings: OnceCell<Findings>,
+    settings: OnceCell<Vec<Time>>,
+    pushes: OnceCell<Pushes>,
+    dns_rules: OnceCell<Option<Rules>>,
     histories: RefCell<HashMap<Ref, Rc<[Change]>>>,
     /// The key is the pod's UID.
     listeners: RefCell<HashMap<String, Option<Rc<[Listener]>>>>,
@@ -81,6 +92,46 @@ impl<'a> Sources<'a> {
             let since = (self.view.now - RECENT).to_string();
             self.ask.changes(&[("namespace", self.namespace), ("since", &since), ("limit", MAX_RECENT_CHANGES)])
         })
+    }
+
+    /// Returns the changes by people and tools in all namespaces that the caller may read, the oldest first. The two bounds are ages.
+    pub fn changes_between(&self, oldest: i64, newest: i64) -> Rc<[Change]> {
+        // Problems that have begun in the same minute share one search.
+        let (minutes, mut windows) = ([oldest / 60 + 1, newest.max(0) / 60], self.known.windows.borrow_mut());
+        if windows.len() == MAX_WINDOWS && !windows.contains_key(&minutes) {
+            return Rc::default();
+        }
+        let time = |age: i64| self.view.now.checked_sub(SignedDuration::from_mins(age)).unwrap_or_default().to_string();
+        let [since, until] = minutes.map(time);
+        let read = || self.ask.changes(&[("since", &since), ("until", &until), ("limit", MAX_RECENT_CHANGES)]).into();
+        windows.entry(minutes).or_insert_with(read).clone()
+    }
+
+    /// Returns `None` if the node's agent has not responded, as one of an earlier release does not.
+    pub fn findings(&self, node: &str) -> Option<&[Finding]> {
+        self.known.findings.get_or_init(|| self.ask.agents()).get(node).map(Vec::as_slice)
+    }
+
+    pub fn settings_applied(&self) -> &[Time] {
+        self.known.settings.get_or_init(|| self.ask.settings_applied())
+    }
+
+    pub fn pushed(&self, pod: &Pod, image: &str) -> Option<Pushed> {
+        self.known.pushes.get_or_init(|| Pushes::read(self.view)).find(self.view, pod, image)
+    }
+
+    /// Returns the rules of `coredns-custom`, or `None` if the caller may not read them.
+    pub fn dns_rules(&self) -> Option<&Rules> {
+        let read = || {
+            let own = self.view.outline(SERVICES, "kube-system", "kube-dns").unwrap_or_default();
+            let own = Vec::from_iter(own["spec"]["clusterIP"].as_str().and_then(|address| address.parse().ok()));
+            match self.view.lookup::<Config>(CONFIG_MAPS, keelson_corefile::NAMESPACE, keelson_corefile::NAME) {
+                Lookup::Found(config) => Some(keelson_corefile::read(&config.data, &own).0),
+                Lookup::Missing => Some(Rules::default()),
+                Lookup::Hidden => None,
+            }
+        };
+        self.known.dns_rules.get_or_init(read).as_ref()
     }
 
     /// Returns the changes by anybody, the oldest first.

@@ -59,16 +59,29 @@ fn bound(inquiry: &Inquiry, claim: &Claim) -> Finding {
         failover(inquiry, claim).or_else(|| lost_data(inquiry, claim, name)).or_else(|| passed_over(inquiry, claim));
     let mut finding =
         Finding::new("is bound", problem).and(limit.clone().err().map(|why| InvalidStandby(why).of(claim)));
-    if let Some((_, summary)) = standby(inquiry, claim) {
+    finding.problems.extend(lost_node(inquiry, name));
+    if let Some((volume, summary)) = standby(inquiry, claim) {
         finding.state += &format!(", with its standby on {summary}");
         if finding.problems.is_empty() && !summary.is_current {
-            let why = inquiry.events(claim).into_iter().find(|event| event.reason == "StandbyNotUpdated");
-            finding.problems.push(StandbyBehind(summary).of(claim).detail(why.map(|it| Detail::Quote(it.message))));
+            finding.problems.push(behind(inquiry, claim, &volume.node, summary));
         } else if finding.problems.is_empty() && matches!(limit, Ok(Some(_))) {
             finding.problems.extend(summary.unprotected.map(|why| Unprotected(why).of(claim)));
         }
     }
-    finding.and(lost_node(inquiry, name))
+    finding
+}
+
+/// Explains a standby that is not current while the volume's own node is well.
+fn behind(inquiry: &Inquiry, claim: &Claim, own_node: &str, summary: Summary) -> Problem {
+    let why = inquiry.events(claim).into_iter().find(|event| event.reason == "StandbyNotUpdated");
+    let Some(other) = summary.node.clone() else {
+        return NoStandby(summary).of(claim).detail(why.map(|it| Detail::Quote(it.message)));
+    };
+    let problem = StandbyBehind(summary).of(claim).detail(why.map(|it| Detail::Quote(it.message)));
+    match inquiry.find::<Node>("", &other).filter(|node| !node.is_ready()).and_then(|it| nodes::outage(inquiry, &it)) {
+        Some(outage) => outage.detail(Detail::Effect(problem.message())),
+        None => problem.involving(Ref::new("Node", "", own_node)).involving(Ref::new("Node", "", &other)),
+    }
 }
 
 fn standby(inquiry: &Inquiry, claim: &Claim) -> Option<(keelson_volume::Volume, Summary)> {

@@ -48,7 +48,8 @@ struct Spec {
 pub fn node(entry: &Entry) -> bool {
     let Outline { spec, status } = serde_json::from_slice(&entry.to_json()).unwrap_or_default();
     let holding = status.conditions.0.iter().filter(|it| it.status == "True").map(|it| &it.r#type);
-    spec.unschedulable || holding.ne(["Ready"])
+    let may_lack_room = [r#""memory":"0"#, r#""cpu":"0""#, r#""cpu":"-"#].iter().any(|text| mentions(entry, text));
+    spec.unschedulable || holding.ne(["Ready"]) || may_lack_room
 }
 
 pub fn workload(entry: &Entry) -> bool {

@@ -42,8 +42,10 @@ fn check(variant: &str, case: &str) -> Result<(), String> {
     let text = serde_json::json!(report).to_string().replace("\\\"", "\"");
     broken.setting("says").iter().try_for_each(|it| ensure(text.contains(it), it, &report))?;
     broken.setting("never").iter().try_for_each(|it| ensure(!text.contains(it), it, &report))?;
+    let only_looks = ["see ", "run `", "ask ", "tell "].iter().any(|verb| report.causes[0].advice().starts_with(verb));
+    ensure(only_looks || !report.causes[0].is_symptom(), "the advice for a symptom says where to look", &report)?;
     let is_listed = !report.causes[0].is_advisory && broken.setting("unlisted").is_empty();
-    let expected = is_listed.then(|| report.causes[0].cause.reason());
+    let expected = is_listed.then(|| broken.setting("listed").pop().unwrap_or(report.causes[0].cause.reason()));
     ensure(overview.causes.iter().map(|it| it.cause.reason()).eq(expected), "the overview", &overview)
 }
 

@@ -2,7 +2,7 @@
 
 use keelson_wire::paths::{Layer, Path};
 
-use crate::paths::{Fault, find};
+use crate::paths::{Fault, Survey};
 use crate::why::prelude::{Locate, PathCause, Ref};
 
 /// Returns the reason and message of each fault among three nodes, after `change` has edited the results of healthy probes.
@@ -20,7 +20,7 @@ fn found(change: impl Fn(&mut Path)) -> Vec<String> {
         let problem = PathCause::from(fault.clone()).at(Ref::new("Node", "", &fault.node));
         format!("{} {}: {}", problem.cause.reason(), fault.node, problem.message())
     };
-    find(&paths).into_iter().map(describe).collect()
+    Survey::of(&paths).faults.into_iter().map(describe).collect()
 }
 
 /// Changes only the paths from and to the node b, on these layers.
@@ -41,8 +41,8 @@ const ECHOES: &[Layer] = &[Layer::Node, Layer::Route, Layer::Pod];
 const HEALTHY: [&str; 0] = [];
 
 #[test]
-fn a_new_cause_gets_a_test_in_this_file() {
-    assert_eq!(PathCause::VARIANTS.len(), 9);
+fn a_new_cause_gets_a_test_in_this_file_or_a_case_of_nodes() {
+    assert_eq!(PathCause::VARIANTS.len(), 13);
 }
 
 #[test]

@@ -16,11 +16,11 @@ use serde_json::{Map, Value};
 
 use crate::cache::{Entry, decode};
 use crate::fields::Fields;
-use crate::model::{Any, Object, Pod};
+use crate::model::{Any, Object, Pod, Time};
 use crate::objects::{Ref, Resource};
 use crate::registry::{Kind, Registry, Subresource};
 use crate::storage::health::{Alarm, Health};
-use crate::view::{Source, Visible, components::Components, history::Change, nodes};
+use crate::view::{Source, Visible, components::Components, history::Change, machines::Findings, nodes};
 use crate::{caller::Parameters, conditions, memory::Memory, paths, request_info::RequestInfo, user::User, why};
 
 const NOW: Timestamp = Timestamp::constant(2_000_000_000, 0);
@@ -101,6 +101,15 @@ impl World {
 
     fn parsed<T: DeserializeOwned>(&self, kind: &str) -> Vec<T> {
         self.all(kind).map(|fact| serde_json::from_str(&fact.to_string()).expect(kind)).collect()
+    }
+
+    fn may_list(&self, resource: &str) -> bool {
+        !self.setting("hidden").contains(&resource)
+    }
+
+    fn findings(&self, kind: &str) -> Findings {
+        let parse = |it: &Value| (meta::name(it).to_owned(), serde_json::from_value(it["finds"].clone()).expect(kind));
+        self.all(kind).filter(|_| self.may_list("nodes")).map(parse).collect()
     }
 
     fn view(&self) -> Visible {
@@ -190,10 +199,25 @@ impl Components for World {
         nodes::combine(&self.view(), namespace, vec![("n".to_owned(), all)])
     }
 
-    fn paths(&self, _: &[&str]) -> Vec<paths::Fault> {
-        let path =
-            |it: &Value| message! { Path, it, [from, to, sent, received, mtu, largest], layer = Some(Layer::Pod) };
-        paths::find(&Vec::from_iter(self.all("path").map(path)))
+    fn paths(&self, _: &[&str]) -> paths::Survey {
+        let path = |it: &Value| {
+            message! {
+                Path, it, [from, to, address, port, sent, received, mtu, largest], layer = Layer::from_str_name(it.text("layer"))
+            }
+        };
+        paths::Survey::of(&Vec::from_iter(self.all("path").map(path)))
+    }
+
+    fn agents(&self) -> Findings {
+        self.findings("agent")
+    }
+
+    fn machines(&self, _: &[&str]) -> Findings {
+        self.findings("machine")
+    }
+
+    fn settings_applied(&self) -> Vec<Time> {
+        self.all("settings").map(|it| it.text("time").to_owned().into()).filter(|_| self.may_list("nodes")).collect()
     }
 
     fn servers(&self) -> Observed {
@@ -207,7 +231,8 @@ impl Components for World {
     fn changes(&self, parameters: &[(&str, &str)]) -> Vec<Change> {
         let (mut changes, name) = (self.parsed::<Change>("change"), parameters.iter().find(|it| it.0 == "name"));
         changes.iter_mut().zip(1..).for_each(|(change, revision)| change.revision = revision);
-        changes.into_iter().filter(|change| name.is_none_or(|name| name.1 == change.name)).collect()
+        changes.retain(|change| self.may_list(change.resource().1));
+        changes.into_iter().filter(|it| name.map_or(!it.is_by_component(), |name| name.1 == it.name)).collect()
     }
 
     fn store(&self, _: bool) -> Option<Health> {

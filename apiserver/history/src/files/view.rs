@@ -80,6 +80,27 @@ impl View {
         Ok(Err(format!("the history begins at {}, revision {}", time_text(first.since), first.after)))
     }
 
+    /// Returns the revision and the time of the first record after a revision, unless a gap lies between them.
+    pub fn first_after(&self, revision: i64) -> io::Result<Option<(i64, i64)>> {
+        let Some(span) = self.spans.iter().rfind(|span| (span.after..span.through).contains(&revision)) else {
+            return Ok(None);
+        };
+        let (segment, mut first) = (&self.segments[span.segment], None);
+        for block in segment.changes().filter(|block| segment.blocks[*block].head.through > revision) {
+            segment.scan(
+                block..block + 1,
+                |record: &Record| record.revision > revision,
+                |found| {
+                    first.get_or_insert((found.record.revision, found.record.time));
+                },
+            )?;
+            if first.is_some() {
+                break;
+            }
+        }
+        Ok(first)
+    }
+
     /// The last state of a span that is not later than `when`.
     fn within(&self, span: &Span, when: When) -> io::Result<Option<Moment>> {
         let segment = &self.segments[span.segment];

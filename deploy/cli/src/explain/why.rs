@@ -1,5 +1,7 @@
 //! `keelson why`: the cause first, then the way to it, then what to do.
 
+use std::net::{IpAddr, SocketAddr};
+
 use clap::Args;
 use serde::Deserialize;
 use serde_json::Value;
@@ -28,7 +30,7 @@ pub struct Options {
     #[arg(long, value_name = "POD", requires = "to")]
     from: Option<String>,
 
-    /// The Service and its port, by number or name. One in another namespace is SERVICE.NAMESPACE:PORT
+    /// The Service and its port, by number or name. One in another namespace is SERVICE.NAMESPACE:PORT. An IP address with a port works too
     #[arg(long, value_name = "SERVICE:PORT", requires = "from")]
     to: Option<String>,
 
@@ -56,6 +58,10 @@ struct Report {
 struct Cause {
     object: Ref,
     message: String,
+    symptom: bool,
+    #[serde(rename = "ruledOut")]
+    ruled_out: Vec<String>,
+    changes: Vec<String>,
     details: Vec<String>,
     log: Vec<String>,
     next: String,
@@ -85,11 +91,7 @@ pub async fn fetch(common: &remote::Options, options: &Options) -> Result<Value>
         }
         (None, Some((from, to))) => {
             let (namespace, pod) = named(from, ["pod", "pods", "po"], &remote.namespace)?;
-            let (service, port) = to.rsplit_once(':').unwrap_or((to, ""));
-            let mut labels = service.split('.');
-            let (service, domain) = (labels.next().unwrap_or_default(), labels.next());
-            let (to_namespace, service) =
-                named(service, ["service", "services", "svc"], domain.unwrap_or(&remote.namespace))?;
+            let (to_namespace, service, port) = destination(to, &remote.namespace)?;
             let pod = [("resource", "pods"), ("namespace", namespace), ("name", pod)];
             let to = [("to", service), ("toNamespace", to_namespace), ("port", port)];
             keelson_path("why", &[&pod[..], &to, if options.tries { &[("try", "true")] } else { &[] }].concat())
@@ -106,6 +108,20 @@ fn overview_path(remote: &Remote, namespace: Option<&str>) -> String {
 /// What the command prints without an object.
 pub async fn overview(remote: &Remote, namespace: Option<&str>) -> Result<Vec<String>> {
     Ok(lines(&remote.get(&overview_path(remote, namespace)).await?))
+}
+
+/// Returns the namespace, the Service or the address, and the port.
+fn destination<'a>(text: &'a str, namespace: &'a str) -> Result<(&'a str, &'a str, &'a str)> {
+    let (host, port) = text.rsplit_once(':').unwrap_or((text, ""));
+    if text.parse::<IpAddr>().is_ok() {
+        return Ok(("", text, ""));
+    } else if text.parse::<SocketAddr>().is_ok() || host.parse::<IpAddr>().is_ok() {
+        return Ok(("", keelson_formats::host::without_brackets(host), port));
+    }
+    let mut labels = host.split('.');
+    let (service, domain) = (labels.next().unwrap_or_default(), labels.next());
+    let (namespace, service) = named(service, ["service", "services", "svc"], domain.unwrap_or(namespace))?;
+    Ok((namespace, service, port))
 }
 
 /// The namespace and the name in NAME, KIND/NAME or NAMESPACE/NAME.
@@ -148,7 +164,9 @@ fn affected(cause: &Cause) -> Option<String> {
 
 fn in_one_line(cause: &Cause, width: usize) -> String {
     let affects = affected(cause).map(|others| format!(" (affects {others})")).unwrap_or_default();
-    format!("{:<width$}  {}{affects}", namespace(cause), cause.message)
+    let symptom = if cause.symptom { "Symptom: " } else { "" };
+    let changed = cause.changes.first().map(|change| format!(". Changed: {change}")).unwrap_or_default();
+    format!("{:<width$}  {symptom}{}{affects}{changed}", namespace(cause), cause.message)
 }
 
 /// Of a cause outside any namespace, the one in which it is felt, if that is one.
@@ -162,12 +180,19 @@ fn in_full(object: &Ref, report: &Report) -> Vec<String> {
     let mut lines = Vec::from_iter((report.allowed == Some(true)).then(|| format!("{object} {}.", report.state)));
     let causes = &report.causes;
     for cause in causes.iter().take(IN_FULL) {
-        let heading = if lines.is_empty() { "Cause" } else { "Also" };
+        let heading = match (lines.is_empty(), cause.symptom) {
+            (true, false) => "Cause",
+            (true, true) => "Symptom",
+            (false, false) => "Also",
+            (false, true) => "Also a symptom",
+        };
         lines.extend((!lines.is_empty()).then(String::new));
         lines.push(format!("{heading}: {}", cause.message));
         lines.extend(cause.details.iter().map(|detail| format!("  {detail}")));
         lines.extend(cause.log.iter().map(|line| format!("  | {line}")));
         lines.extend(affected(cause).map(|others| format!("  it affects {others}")));
+        lines.extend(cause.ruled_out.iter().map(|other| format!("Ruled out: {other}")));
+        lines.extend(cause.changes.iter().map(|change| format!("Changed: {change}")));
         for (depth, link) in cause.chain.iter().enumerate() {
             let branch = if depth == 0 { String::new() } else { format!("{}└ ", "  ".repeat(depth - 1)) };
             let heading = if depth == 0 { "Chain:" } else { "      " };
@@ -178,4 +203,33 @@ fn in_full(object: &Ref, report: &Report) -> Vec<String> {
     lines.extend((causes.len() > IN_FULL).then(String::new));
     lines.extend(causes.iter().skip(IN_FULL).map(|cause| format!("Also: {}", cause.message)));
     lines
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn an_address_is_no_service_in_a_namespace() -> Result<()> {
+        for (text, expected) in [
+            ("198.18.0.1:8080", ("", "198.18.0.1", "8080")),
+            ("[fd00::1]:80", ("", "fd00::1", "80")),
+            ("fd00::1", ("", "fd00::1", "")),
+            ("web.shop:http", ("shop", "web", "http")),
+            ("svc/web", ("own", "web", "")),
+        ] {
+            assert_eq!(destination(text, "own")?, expected);
+        }
+        Ok(())
+    }
+
+    #[test]
+    fn a_symptom_is_not_called_a_cause() -> serde_json::Result<()> {
+        let cause = json!({ "message": "m", "symptom": true, "ruledOut": ["r"], "changes": ["c"], "next": "n" });
+        let report = serde_json::from_value(json!({ "object": { "kind": "Pod", "name": "p" }, "causes": [cause] }))?;
+        assert_eq!(lines(&report), ["Symptom: m", "Ruled out: r", "Changed: c", "Next:  n"]);
+        Ok(())
+    }
 }

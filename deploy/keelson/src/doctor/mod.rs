@@ -3,6 +3,7 @@
 //! Only what certainly keeps every pod from starting is a failure. Whatever is uncertain is a warning.
 
 pub mod disks;
+pub mod findings;
 mod host_ports;
 mod paths;
 mod pods;

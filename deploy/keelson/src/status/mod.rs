@@ -1,11 +1,13 @@
 //! `keelson status`: what runs, what is ready, and what is wrong.
 
 pub mod damaged_store;
+mod findings;
 pub mod standing;
 
 use k8s_openapi::api::core::v1::Node;
 use keelson_cli::{Error, Format, Result, output};
 use keelson_process::version;
+use keelson_questions::findings::Finding;
 use keelson_supervisor::backup::report;
 use keelson_supervisor::cluster::{Cluster, Layout};
 use keelson_supervisor::daemon::conditions::{Condition, POD_TRAFFIC_BLOCKED, PROCESS_HUNG};
@@ -30,7 +32,13 @@ struct Status {
     #[serde(flatten)]
     standing: Standing,
     healthy: bool,
+    /// Until [`Status::conclude`], these are only the faults of this machine that have no type of their own.
     problems: Vec<String>,
+    /// What is wrong with this machine, for `keelson why`.
+    findings: Vec<Finding>,
+    /// The problems that `keelson why` finds without this machine: in the Nodes' conditions, in the store or elsewhere.
+    #[serde(skip)]
+    of_cluster: Vec<String>,
     /// What is not wrong now, and worth knowing.
     notes: Vec<String>,
     supervisor_running: bool,
@@ -102,6 +110,7 @@ pub async fn status(layout: &Layout, format: Format) -> Result<()> {
     status.standing = Standing::of(layout, &cluster)?;
     status.problems.append(&mut status.standing.problems);
     if let Err(error) = standing::refuse_stopped(layout, &cluster) {
+        status.conclude();
         let shown = if format == Format::Json { output::json(&status) } else { Ok(()) };
         return shown.and(Err(error));
     }
@@ -110,7 +119,7 @@ pub async fn status(layout: &Layout, format: Format) -> Result<()> {
     } else {
         status.problems.push("the supervisor is not running; start the cluster with `keelson up`".to_owned());
     }
-    status.problems.extend(hangs::notes::hanging(layout));
+    status.of_cluster.extend(hangs::notes::hanging(layout));
     status.notes.extend(hangs::notes::replaced(layout));
     status.problems.extend(doctor::disks::without_inodes(layout, &cluster.node_names()));
     status.problems.extend(damaged_store::problems(layout, &cluster).await);
@@ -137,36 +146,42 @@ pub async fn status(layout: &Layout, format: Format) -> Result<()> {
     }
     status.store_members = summaries(reports, &cluster);
     for Member { name, error, .. } in &status.store_members {
-        status.problems.extend(error.iter().map(|error| format!("store member {name}: {error}")));
+        status.of_cluster.extend(error.iter().map(|error| format!("store member {name}: {error}")));
     }
     let nodes = servers.iter().find_map(|(_, nodes)| nodes.as_ref().ok());
     if nodes.is_none() && supervisor_running && cluster.is_autonomous() {
         status.notes.push(OFFLINE_NOTE.to_owned());
     }
     status.nodes = nodes.into_iter().flatten().map(summary).collect();
-    status.problems.extend(images::problems(layout, &cluster, nodes.into_iter().flatten()));
+    status.problems.extend(images::problems(layout, &cluster));
+    status.of_cluster.extend(images::damage_of_nodes(nodes.into_iter().flatten()));
     status.notes.extend(nodes.into_iter().flatten().filter_map(disk_pressure));
     status.notes.extend(crate::volume::status::notes(layout, nodes).await);
     status.problems.extend(integrity::problems(layout, &cluster));
     if supervisor_running {
-        status.problems.extend(pod_traffic::problems(&cluster));
+        status.of_cluster.extend(pod_traffic::problems(&cluster));
     }
-    status.problems.extend(nodes.into_iter().flatten().flat_map(|node| problems_elsewhere(&cluster, node)));
+    status.of_cluster.extend(nodes.into_iter().flatten().flat_map(|node| problems_elsewhere(&cluster, node)));
     status.wireguard = wireguard::reports(layout, &cluster);
-    status
-        .problems
-        .extend(nodes.into_iter().flatten().flat_map(|node| wireguard::problems(&cluster, &status.wireguard, node)));
+    for node in nodes.into_iter().flatten() {
+        status.findings.extend(findings::of_tunnels(&cluster, &status.wireguard, node));
+        // Without reports, only the keys are compared.
+        status.of_cluster.extend(wireguard::problems(&cluster, &wireguard::Reports::new(), node));
+    }
     for (url, nodes) in servers {
         let error = nodes.err().map(|error| error.to_string());
-        status.problems.extend(error.iter().map(|error| format!("API server {url}: {error}")));
+        status.of_cluster.extend(error.iter().map(|error| format!("API server {url}: {error}")));
         status.api_servers.push(ApiServer { url, error });
     }
     for NodeSummary { name, .. } in status.nodes.iter().filter(|node| !node.ready) {
-        status.problems.push(format!("node {name} is NotReady; see `kubectl describe node {name}`"));
+        status.of_cluster.push(format!("node {name} is NotReady; see `kubectl describe node {name}`"));
     }
     status.problems.extend(manifests::errors(layout));
-    status.problems.extend(report::problems(layout));
-    status.healthy = status.problems.is_empty();
+    status.of_cluster.extend(report::problems(layout));
+    status.conclude();
+    if format == Format::Json {
+        status.findings.extend(doctor::findings::of_machine(&cluster));
+    }
     match format {
         Format::Json => output::json(&status)?,
         Format::Text => output::lines(status.lines())?,
@@ -203,6 +218,15 @@ fn restarted_actors(layout: &Layout, process: &str) -> Vec<Actor> {
 }
 
 impl Status {
+    /// Makes every fault of the machine a finding, and every finding a problem, so that `keelson why` knows all that is printed here.
+    fn conclude(&mut self) {
+        let untyped = Vec::from_iter(self.problems.iter().map(|problem| findings::of_machine(problem)));
+        self.problems.extend(self.findings.iter().map(Finding::to_string));
+        self.problems.append(&mut self.of_cluster);
+        self.findings.extend(untyped);
+        self.healthy = self.problems.is_empty();
+    }
+
     fn add_process(&mut self, layout: &Layout, spec: &ProcessSpec, fault: Option<String>) {
         let (name, log) = (&spec.name, layout.log(&spec.name));
         let mut process = Process {
@@ -221,7 +245,9 @@ impl Status {
         if let Some(fault) = fault.filter(|_| self.supervisor_running) {
             let said = if process.pid.is_none() { logs::last_error(&log) } else { String::new() };
             let said = said.lines().next().map(|line| format!(" ({line})")).unwrap_or_default();
-            self.problems.push(format!("{name}: {fault}{said}; see {}", process.log));
+            let (component, fault) =
+                (name.split('-').next().unwrap_or(name).to_owned(), format!("{fault}{said}; see {}", process.log));
+            self.findings.push(Finding::ProcessDown { component, process: name.clone(), fault });
         }
         self.processes.push(process);
     }

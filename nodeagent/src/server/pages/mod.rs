@@ -7,6 +7,7 @@ mod cadvisor;
 mod disks;
 mod family;
 mod files;
+mod findings;
 mod groups;
 mod permission;
 mod sample;
@@ -89,6 +90,7 @@ impl Pages {
         let disks = || self.gauge.read(disks::measure(context.clone(), self.directory.all()));
         Ok(Some(match path {
             "/healthz" | "/healthz/ping" | "/healthz/log" | "/healthz/syncloop" => (PLAIN, "ok".to_owned()),
+            keelson_questions::findings::AGENT_PATH => (JSON, findings::page(context)?),
             "/pods" | "/runningpods" => (JSON, self.pods()?),
             "/configz" => (JSON, json!({"kubeletconfig": context.node.configuration}).to_string()),
             "/metrics" => {

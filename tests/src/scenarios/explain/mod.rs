@@ -7,6 +7,7 @@ mod observed;
 mod promises;
 mod reality;
 mod rights;
+mod settings;
 mod situations;
 mod strained;
 
@@ -50,7 +51,9 @@ fn quick() -> Result<()> {
 }
 
 fn observations() -> Result<()> {
-    on_a_cluster(|world| situations::run(world, OBSERVED, true).and_then(|()| observed::run(world)))
+    on_a_cluster(|world| {
+        situations::run(world, OBSERVED, true).and_then(|()| observed::run(world)).and_then(|()| settings::run(world))
+    })
 }
 
 fn all_observations() -> Result<()> {

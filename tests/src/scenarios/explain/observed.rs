@@ -15,9 +15,11 @@ pub fn run(world: &World) -> Result<()> {
     }
     kubectl.run("wait --for=condition=Ready pod --all")?;
     denied_requests(world, &kubectl)?;
+    addresses(world, &kubectl)?;
     flows_become_policies(world, &kubectl)?;
     rights(world, &kubectl)?;
     moved_tag(world, &kubectl)?;
+    dead_forward(world, &kubectl)?;
     kubectl.run("delete pod --all --grace-period=0 --force").map(drop)
 }
 
@@ -57,6 +59,31 @@ fn denied_requests(world: &World, kubectl: &Kubectl) -> Result<()> {
     assert_eq!(first_cause(world, "pod/client")?, Value::Null);
     assert_eq!(code("services")?, "403");
     Ok(())
+}
+
+fn addresses(world: &World, kubectl: &Kubectl) -> Result<()> {
+    let address = kubectl.run("get pod web --output=jsonpath={.status.podIP}")?;
+    eventually("a pod's address is tried", || {
+        let said = keelson(world, &format!("why -n observed --from client --to {address}:80 --try"), None)?;
+        if said.stdout.contains("came about") { Ok(()) } else { Err(format!("{said:?}").into()) }
+    })
+}
+
+/// Nothing listens on that port of the node's loopback interface.
+fn dead_forward(world: &World, kubectl: &Kubectl) -> Result<()> {
+    let rules = json!({ "apiVersion": "v1", "kind": "ConfigMap", "metadata": { "name": "coredns-custom" },
+        "data": { "corp.override": "forward corp.test 127.0.0.1:9" } });
+    let system = world.kubectl()?.within("kube-system");
+    system.feed("create --filename=-", &rules.to_string())?;
+    kubectl.run("delete networkpolicies --all")?;
+    eventually("the rule is named", || {
+        assert!(kubectl.run("exec client -- nslookup db.corp.test.").is_err());
+        let cause = first_cause(world, "pod/client")?;
+        let is_named = cause["message"].to_string().contains("forwards db.corp.test to 127.0.0.1:9, which fails");
+        let has_change = cause["changes"].to_string().contains("created configmap/coredns-custom");
+        if is_named && has_change { Ok(()) } else { Err(format!("{cause:#}").into()) }
+    })?;
+    system.run("delete configmap coredns-custom").map(drop)
 }
 
 fn flows_become_policies(world: &World, kubectl: &Kubectl) -> Result<()> {

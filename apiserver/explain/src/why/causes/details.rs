@@ -1,6 +1,5 @@
 //! The lines below a cause: what follows from it, what supports it, and what changed before it.
 
-use std::fmt::{self, Display};
 use std::net::{IpAddr, SocketAddr};
 
 use keelson_wire::observation::connection::Outcome;
@@ -8,19 +7,9 @@ use keelson_wire::observation::connection::Outcome;
 use super::words::{Age, Flow, List, Times, location};
 use crate::objects::{Ref, counted};
 
-macro_rules! details {
-    ($($(#[$doc:meta])* $variant:ident $(($($field:ident: $type:ty),*))?: $text:tt;)*) => {
-        pub enum Detail { $($(#[$doc])* $variant $(($($type),*))?),* }
+lines! {
+    enum Detail;
 
-        impl Display for Detail {
-            fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-                match self { $(Self::$variant $(($($field),*))? => text!($text)),* }.fmt(formatter)
-            }
-        }
-    };
-}
-
-details! {
     /// The message of a component, or of another cause.
     Quote(text: String): "{text}";
     /// A cause that this one certainly brings about.
@@ -39,6 +28,8 @@ details! {
     Utilization(resource: String, now: i64, target: i64): "{resource} is at {now} % of the pods' requests, with a target of {target} %";
     Untouched(object: Ref, age: Age, is_behind: bool):
         ("so no controller has touched {}{object} in {age}", if *is_behind { "the last change of " } else { "" });
+
+    SilentTogether(nodes: List): "{nodes} fell silent in the same minute";
 
     Others(resource: String, namespace: String, names: List): ("{resource} in {}: {names}", location(namespace));
     Elsewhere(namespaces: List): "there is one of that name in namespace {namespaces}";

@@ -3,6 +3,9 @@
 //! A row of a table reads `Variant(data) as Reason [Tags]: message, advice;`. Scripts go by the reason, so it never changes; without
 //! `as` it is the variant's name. The texts are format strings, in parentheses if they have arguments. `this` is the object to change,
 //! and `{this:#}` adds its namespace for a command. A message states the cause alone: what follows from it is a [`Detail`].
+//!
+//! Advice may tell people to change something only if the check has seen that it is at fault. A row that cannot has the tag
+//! [`Symptom`](Tag::Symptom), and its advice says only where to look.
 
 macro_rules! text {
     (($($arguments:tt)*)) => { format!($($arguments)*) };
@@ -47,7 +50,22 @@ macro_rules! causes {
     };
 }
 
+/// Declares lines that have data and a text, and no advice.
+macro_rules! lines {
+    ($(#[$about:meta])* enum $name:ident; $($(#[$doc:meta])* $variant:ident $(($($field:ident: $type:ty),*))?: $text:tt;)*) => {
+        $(#[$about])*
+        pub enum $name { $($(#[$doc])* $variant $(($($type),*))?),* }
+
+        impl std::fmt::Display for $name {
+            fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                formatter.write_str(&match self { $(Self::$variant $(($($field),*))? => text!($text)),* })
+            }
+        }
+    };
+}
+
 mod admission;
+mod context;
 mod details;
 mod manifests;
 mod network;
@@ -61,6 +79,7 @@ pub mod words;
 mod workloads;
 
 use crate::objects::Ref;
+pub use context::{Changed, Preceding, RuledOut};
 pub use pods::{FailedProbe, LogHint, PodCause};
 pub use routes::{RouteCause, Sent};
 pub use {
@@ -87,8 +106,16 @@ pub enum Tag {
     Advisory,
     /// The cause is intended too often to be taken for the explanation of a symptom.
     OftenMeant,
-    /// An application fails, and the cause does not say why.
+    /// This is an effect of something that was not found.
     Symptom,
+    /// An application fails, which whatever was observed of its pod may explain.
+    Failing,
+    /// There is no response, which a fault between the problem's nodes explains.
+    Silence,
+    /// The node evicts pods, or takes no new ones.
+    Repels,
+    /// A change anywhere in the cluster can have brought the cause about.
+    OfCluster,
     /// A container does not start, with an error that may hide a mistake tagged [`BreaksStart`](Tag::BreaksStart).
     FailedStart,
     BreaksStart,
@@ -107,6 +134,23 @@ pub trait Row {
 
     fn reason(&self) -> &'static str {
         self.names().last().expect("a row has a name")
+    }
+}
+
+impl Cause {
+    /// Some rows are a cause or a symptom by their data.
+    pub fn is_symptom(&self) -> bool {
+        match self {
+            Cause::Pod(PodCause::NotReady(_, probe) | PodCause::KilledByProbe(_, probe)) => !probe.is_mistake,
+            Cause::Pod(PodCause::Crashed(_, code, ..)) => {
+                pods::meaning(*code).is_none_or(|(_, remedy)| remedy.is_empty())
+            }
+            Cause::Pod(PodCause::CrashedBySpec(.., hint) | PodCause::LogsError(_, hint)) => {
+                matches!(hint, LogHint::HiddenFile { .. })
+            }
+            Cause::Network(NetworkCause::NoAddress(recorded)) => recorded.is_empty(),
+            _ => self.is(Tag::Symptom),
+        }
     }
 }
 

@@ -8,7 +8,9 @@ use crate::objects::Ref;
 
 const RETARGET: &str = "set targetPort to the port on which the application listens";
 const UNPROBED: &str = "without a readiness probe, a pod gets connections before it listens";
-const CHECK_NODES: &str = "check the firewalls and routes between the nodes: keelson doctor, on each of them";
+const CHECK_NODES: &str =
+    "run `sudo keelson doctor` on the nodes at both ends, and see whether the server accepts connections";
+const CHECK_OUTSIDE: &str = "see whether the address is right, and whether the node's machine itself reaches it";
 const POD_PORT: &str = "(the pod's port, not the Service's)";
 
 causes! {
@@ -27,8 +29,10 @@ causes! {
         "{this} has {field}: Local, so its connections are dropped on the nodes without one of its pods: {without}",
         "connect on a node that has one ({with}), run one on each node, or set the policy to Cluster";
     NoAddress(recorded: String): ("{this} has no external address{}", after(": ", recorded)),
-        "use a port or an address that is free, have an administrator add addresses to the ConfigMap kube-system/load-balancer-pools, \
-         or check the controller of its loadBalancerClass or of the cloud";
+        ("{}", match recorded.is_empty() {
+            true => "see whether the controller of its loadBalancerClass or of the cloud runs",
+            false => "correct what the message names; an administrator adds addresses in the ConfigMap kube-system/load-balancer-pools",
+        });
     AddressTaken(recorded: String): "{this} does not get all that it asks for: {recorded}", "choose another port or address";
     StickyClients(pod: Ref) as Unbalanced [Advisory]:
         "the sessionAffinity ClientIP of {this} keeps each client address on one pod, so only {pod} gets traffic",
@@ -52,6 +56,8 @@ causes! {
     ListensOnLoopback(port: i64, target: i64, pod: Ref, address: String):
         "{this} sends port {port} to targetPort {target}, where {pod} listens on {address} only",
         "make the application listen on 0.0.0.0";
+    ListensOnIpv4(port: i64) as PortClosed: "{this} listens on port {port} for IPv4 only, and gets connections by IPv6",
+        "make the application listen on [::], or give its Service ipFamilies: [IPv4]";
     TargetProtocol(target: i64, sent: String, pod: Ref, own: String) as PortMatchesNothing:
         "{this} sends to targetPort {target} by {sent}, but {pod} listens there for {own}", "give the Service's port protocol: {own}";
     ListensElsewhere(port: i64, target: i64, pod: Ref, others: List) as PortMatchesNothing:
@@ -82,17 +88,19 @@ causes! {
 
     HostPortClosed(firewall: String, flow: Flow, command: String) [NoUndo]: "the firewall of {this} ({firewall}) rejects {flow}",
         "on that machine: sudo {command}";
-    ConnectionFailed(attempt: super::details::Detail) [NoUndo]: "{attempt}", "{CHECK_NODES}";
-    NoResponse(flow: Flow, times: Times) [NoUndo]: "{flow} get no response {times}", "{CHECK_NODES}";
-    NoResponseOutside(flow: Flow, times: Times) as NoResponse: "{flow} get no response {times}",
-        "check the address, and the routes and firewalls on the way to it";
+    ConnectionFailed(attempt: super::details::Detail) [NoUndo, Symptom, Silence]: "{attempt}", "{CHECK_NODES}";
+    OutsideConnectionFailed(attempt: super::details::Detail) as ConnectionFailed [NoUndo, Symptom]: "{attempt}", "{CHECK_OUTSIDE}";
+    NoResponse(flow: Flow, times: Times) [NoUndo, Symptom, Silence]: "{flow} get no response {times}", "{CHECK_NODES}";
+    NoResponseOutside(flow: Flow, times: Times) as NoResponse [Symptom]: "{flow} get no response {times}", "{CHECK_OUTSIDE}";
     PodAddressGone(flow: Flow): "{flow} get no response: that address is of no pod any more",
         "use the name of a Service, and look it up again for each connection: a new pod gets a new address";
-    UnknownService(flow: Flow, times: Times) as NoEndpoints:
+    UnknownService(flow: Flow, times: Times) as NoEndpoints [Symptom]:
         "{flow} are rejected: no Service that you may read has an endpoint there {times}",
-        "use the Service's name and port. A Service that is created again gets another address";
+        "see which Service was meant, and whether it has that address and port: one that is created again gets another address";
     PortClosed(flow: Flow, times: Times): "{flow} are refused: nothing listens there {times}",
         "correct the port, or start the server on it";
+    Refused(flow: Flow, times: Times) as PortClosed [Symptom]: "{flow} are refused {times}",
+        "see whether the server runs on that port, and whether a firewall rejects them";
     ReadyTooEarly(lasted: Age) [Advisory, NoUndo]: "{this} refused connections for {lasted} after its rollout: {UNPROBED}",
         "give the container a readinessProbe";
 
@@ -102,8 +110,19 @@ causes! {
         ("{this} looks up {asked}, which is no Service; the nearest is {near} in namespace {}", near.namespace), "use the name {right}";
     NotExposed(workload: Ref) as NameNotResolved: "{workload} has no Service of that name, and only Services have names",
         "create one: kubectl expose {workload:#} --port=PORT";
-    UnknownName(asked: String) as NameNotResolved:
-        "{this} looks up {asked}, which is no Service, and which the upstream name servers do not know", "correct the name";
+    UnknownName(asked: String) as NameNotResolved [Symptom]:
+        "{this} looks up {asked}, which is no Service, and which the upstream name servers do not know",
+        "see whether the name is right, and whether the node's machine itself resolves it";
+    ForwardFails(asked: String, servers: List) as NameNotResolved [OfCluster]:
+        "{this} forwards {asked} to {servers}, which fails or does not respond",
+        "bring that name server back within reach of the nodes, or correct the forward: kubectl edit {this:#}";
+    ForwardedNameUnknown(asked: String, servers: List) as NameNotResolved [Symptom]:
+        "{this} forwards {asked} to {servers}, which gives no address for it",
+        "see whether the name is right, and whether that server is meant to know it";
+    RewrittenNameUnknown(asked: String, other: String) as NameNotResolved [Symptom]:
+        "{this} rewrites {asked} to {other}, which does not resolve", "see whether that is the name which the rule means";
+    NotInHosts(asked: String) as NameNotResolved [OfCluster]: "a hosts block of {this} has the zone of {asked}, and not that name",
+        "if the name is right, add it there, or add fallthrough: kubectl edit {this:#}";
     DanglingAlias(service: Ref, target: String) as NameNotResolved: "{service} is an alias for {target}, which does not resolve",
         "set externalName to a full DNS name: no address, URL or short name of a Service";
     NoSearchDomains(service: Ref) as NameNotResolved:

@@ -41,9 +41,9 @@ causes! {
         "{this} is kept by its finalizer {finalizer} while it is bound to {claim}", "kubectl delete {claim:#}";
     SnapshotInUse as InUse [NoUndo]: "{this} is kept while a claim is restored from it or rolled back to it",
         "wait for that claim, or delete it if it is new and not needed";
-    DataRemains(node: String) as Finalizer [NoUndo]: "{this} is kept until the agent of node {node} has deleted its data",
-        "start that node, or see its agent's log. Without the finalizer, the data would stay on its disk";
-    OwnFinalizer(finalizer: String) as Finalizer [NoUndo]:
+    DataRemains(node: String) as Finalizer [NoUndo, Symptom]: "{this} is kept until the agent of node {node} has deleted its data",
+        "see whether that node runs, and its agent's log. Without the finalizer, the data would stay on its disk";
+    OwnFinalizer(finalizer: String) as Finalizer [NoUndo, Symptom]:
         "{this} is kept by its finalizer {finalizer}, which the cluster's own controllers remove", "see whether they run: keelson status";
     Finalizer(finalizer: String, index: usize, manager: Option<String>) [NoUndo]:
         ("{this} is kept by its finalizer {finalizer}, which {}", match manager {

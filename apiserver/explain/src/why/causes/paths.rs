@@ -2,9 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use keelson_questions::findings::{OPEN_TUNNEL, SEE_TUNNEL};
+
 use super::words::List;
 use crate::objects::Ref;
-use crate::paths::{Fault, Symptom};
+use crate::paths::{Fault, Symptom, is_in_tunnel};
 
 const CHECK_LINK: &str = "`ip -s link`, `tc -s qdisc`, `sudo nft list ruleset`";
 const CHECK_ROUTES: &str = "`ip route get ADDRESS` and `ip rule` show whether a VPN or another route takes them";
@@ -12,16 +14,23 @@ const CHECK_ROUTES: &str = "`ip route get ADDRESS` and `ip rule` show whether a 
 causes! {
     enum PathCause in Path about this [NoUndo];
 
-    PathPortClosed(ends: Fault, ports: BTreeSet<u32>):
-        ("connections {ends} on TCP port {} {}", List::from_iter(ports.iter().map(with_purpose)),
-            if ends.paths.iter().all(|path| path.is_refused) { "are refused" } else { "get no response" }),
-        ("run `sudo keelson status` on {}; if all is running, and `ip neigh` shows that no other device has its address, {}", List::from_iter(ends.receivers()),
+    PathPortClosed(ends: Fault, ports: BTreeSet<u32>) [Symptom]: ("{}", closed(ends, ports)),
+        ("run `sudo keelson status` on {}, which shows whether its processes run; `sudo nft list ruleset` shows its firewall, and \
+          `ip neigh` on a peer whether another device has its address", List::from_iter(ends.receivers()));
+    PortFiltered(ends: Fault, ports: BTreeSet<u32>) as PathPortClosed: ("{}", closed(ends, ports)),
+        ("that address replies to echoes, so if `ip neigh` shows that no other device has it, {}",
             open(this, &Vec::from_iter(ports.iter().map(u32::to_string)).join(","), "tcp"));
     PathTunnelBlocked(ends: Fault): "the pod network's tunnel (VXLAN, UDP port 4790) is blocked {ends}",
         ("{}; {CHECK_ROUTES}", open(this, "4790", "udp"));
-    WireGuardBlocked(ends: Fault) as PathTunnelBlocked: "the encrypted network (WireGuard, UDP port 4790) carries nothing {ends}",
-        ("see `sudo keelson status` and `sudo keelson logs tunnel` at both ends; relays need TCP port 6447 of the servers; {}",
-            open(this, "4790", "udp"));
+    WireGuardBlocked(ends: Fault) as PathTunnelBlocked [Symptom]:
+        "the encrypted network (WireGuard, UDP port 4790) carries nothing {ends}",
+        "see `sudo keelson status`, `sudo keelson logs tunnel` and `sudo nft list ruleset` at both ends";
+    NoTunnelPath(ends: Fault) as PathTunnelBlocked:
+        "the tunnel (WireGuard) finds no path {ends}, neither directly nor through a relay", "{OPEN_TUNNEL}";
+    NoHandshake(ends: Fault) as PathTunnelBlocked [Symptom]: "the tunnel (WireGuard) has a path {ends}, and no handshake", "{SEE_TUNNEL}";
+    NoKey(ends: Fault) as PathTunnelBlocked [Symptom]:
+        ("the pod network is encrypted at one end only {ends}: there is no WireGuard key of {}", List::from_iter(ends.receivers())),
+        "see in `sudo keelson status` at both ends which of them has not followed the cluster's setting";
     PathRouteBlocked(ends: Fault): "packets with pod addresses are dropped on the direct route {ends}",
         "at both ends, {CHECK_ROUTES}, and `sudo nft list ruleset` shows the firewall; if the network drops them, as clouds do, \
          open UDP port 4790 and run `kubectl label nodes --all keelson.dev/tunnel=always`";
@@ -47,9 +56,11 @@ impl From<Fault> for PathCause {
         let milliseconds = fault.paths.iter().map(|path| path.milliseconds).max().unwrap_or_default();
         match fault.symptom.clone() {
             Symptom::Closed(ports) => Self::PathPortClosed(fault, ports),
-            Symptom::TunnelBlocked if fault.paths.iter().any(|path| !path.wireguard.is_empty()) => {
-                Self::WireGuardBlocked(fault)
-            }
+            Symptom::Filtered(ports) => Self::PortFiltered(fault, ports),
+            Symptom::NoKey => Self::NoKey(fault),
+            Symptom::NoTunnelPath => Self::NoTunnelPath(fault),
+            Symptom::NoHandshake => Self::NoHandshake(fault),
+            Symptom::TunnelBlocked if fault.paths.iter().any(is_in_tunnel) => Self::WireGuardBlocked(fault),
             Symptom::TunnelBlocked => Self::PathTunnelBlocked(fault),
             Symptom::RouteBlocked => Self::PathRouteBlocked(fault),
             Symptom::NotForwarded => Self::PathNotForwarded(fault),
@@ -59,6 +70,11 @@ impl From<Fault> for PathCause {
             Symptom::Delay => Self::PathSlow(fault, milliseconds),
         }
     }
+}
+
+fn closed(ends: &Fault, ports: &BTreeSet<u32>) -> String {
+    let outcome = if ends.paths.iter().all(|path| path.is_refused) { "are refused" } else { "get no response" };
+    format!("connections {ends} on TCP port {} {outcome}", List::from_iter(ports.iter().map(with_purpose)))
 }
 
 fn open(Ref { name, .. }: &Ref, ports: &str, protocol: &str) -> String {

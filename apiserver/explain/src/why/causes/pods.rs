@@ -5,42 +5,50 @@ use keelson_process::terminal::quoted;
 
 use super::words::{Age, ContainerName, List, RAISE_MEMORY, after, size};
 use crate::objects::Ref;
-use crate::why::recorded::{Obstacle, ProbeError, StartError};
+use crate::why::recorded::{Obstacle, ProbeError, StartError, is_attached_elsewhere};
 
 causes! {
     enum PodCause in Pod about this [];
 
     SchedulingGated(gates: List): "{this} is held back by the scheduling gate {gates}",
         "check the controller that owns the gate, or remove it from spec.schedulingGates";
-    SchedulerSilent(age: Age) as NoScheduler [NoUndo]: "the scheduler has not tried to schedule {this} in {age}",
+    SchedulerSilent(age: Age) as NoScheduler [NoUndo, Symptom]: "the scheduler has not tried to schedule {this} in {age}",
         "see whether it runs: keelson status";
     NoScheduler(name: String, age: Age) [InTemplate]: "no scheduler named {name} has tried to schedule {this} in {age}",
         "start that scheduler, or leave schedulerName out";
     /// `change` is what the scheduler says would make the pod fit the closest node.
-    Unschedulable(recorded: String, obstacles: Vec<Obstacle>, change: Option<String>) [InTemplate]:
+    Unschedulable(recorded: String, obstacles: Vec<Obstacle>, change: Option<String>) [InTemplate, OfCluster]:
         "no node can take {this}: {recorded}", ("{}", change.as_deref().unwrap_or(remedy(obstacles.first())));
     Preempted(workload: Ref, by: String) as Unschedulable [NoUndo]:
         ("a pod of {workload} was preempted by one of a higher priority{}", after(", ", by)),
         "give it a higher priorityClassName, lower the requests of either, or add a node";
     Evicted(recorded: String) [InTemplate]: "{this} was evicted by its node: {recorded}",
-        "raise its limit or its request for that resource, or use less";
+        "raise that limit, or use less";
+    EvictedByThreshold(node: Ref, resource: String, threshold: String, capacity: String) as Evicted [NoUndo, OfCluster]:
+        "{this} was evicted by a threshold of {threshold} for {resource}, which was too high for {node} with {capacity} in all",
+        "the node has recovered; correct eviction-hard or eviction-soft before those settings are applied again";
+    EvictedForNode(node: Ref, recorded: String) as Evicted [NoUndo, Symptom]: "{this} was evicted by its node: {recorded}",
+        "see whether the pod, another one or the threshold was at fault; an administrator asks `keelson why {node}`";
     RejectedByNode(node: Ref, recorded: String) as Evicted [NoUndo]: "{node} has rejected {this}: {recorded}",
         "the pod fails after a back-off; if the node has recovered, delete it to have it replaced at once";
-    PodDeadline as DeadlineExceeded: "{this} ran longer than its activeDeadlineSeconds",
-        "raise activeDeadlineSeconds, or make the work faster";
+    PodDeadline as DeadlineExceeded [Symptom]: "{this} ran longer than its activeDeadlineSeconds",
+        "see in its log and its events whether it worked all that time, or waited";
     SysctlForbidden(recorded: String) as EndedByNode [InTemplate]: "{this} was ended by its node (SysctlForbidden): {recorded}",
         "leave that sysctl out, or allow it with the agent's --allowed-unsafe-sysctls";
     EndedByNode(reason: String, recorded: String): "{this} was ended by its node ({reason}): {recorded}",
-        "delete the pod; a pod with nodeName set skips the scheduler, and has to fit that node";
-    PartStalled(part: String) as PodsStalled [NoUndo]: "{part} does not respond", "{RECOVER_POD}";
+        "a pod that has failed never starts again: delete it, and create it anew unless a controller does";
+    PartStalled(part: String) as PodsStalled [NoUndo]: ("{part} of pod {}/{} does not respond", this.namespace, this.name), "{RECOVER_POD}";
     ReadinessGate(recorded: String): "{this} waits for a readiness gate: {recorded}",
         "check the controller that sets this condition, or remove spec.readinessGates";
     MountFailed(recorded: String) [InTemplate]: "a volume cannot be mounted for {this}: {recorded}",
-        "correct the volume, or provide what it names on the node";
+        "correct what the error names; `keelson logs nodeagent` on its node may say more";
     AttachFailed(recorded: String) [NoUndo]: "a volume cannot be attached for {this}: {recorded}",
-        "end the pod that holds the volume on another node, or check its CSI driver";
-    SandboxFailed(node: Ref, recorded: String) [FailedStart]: "{node} cannot create the sandbox of {this}: {recorded}",
-        "on that machine: keelson doctor, and keelson logs nodeagent; if other pods start there, check its runtimeClassName and sysctls";
+        ("{}", match is_attached_elsewhere(recorded) {
+            true => "end the pod that holds the volume on another node",
+            false => "correct what the error names; the log of its CSI driver may say more",
+        });
+    SandboxFailed(node: Ref, recorded: String) [FailedStart, Symptom]: "{node} cannot create the sandbox of {this}: {recorded}",
+        "run `sudo keelson doctor` on that machine, and see `keelson logs nodeagent`; if other pods start there, see its runtimeClassName and sysctls";
     OutdatedPod(set: Ref) [NoUndo]: "{this} is of an earlier template of {set}, which does not replace a pod that is not ready",
         "kubectl delete {this:#}, which keeps its PersistentVolumeClaims; \
          the annotation keelson.dev/replace-stuck-pods=true does that by itself";
@@ -50,10 +58,10 @@ causes! {
     ImageNotLoaded(image: String) as ImagePullFailed [InTemplate]:
         "the image {image} of {this} is not on its node, and its imagePullPolicy is Never",
         "load the image on the node (keelson images load), or change imagePullPolicy";
-    ImageNotHeld(image: String, error: String) as ImagePullFailed [NoUndo]: "the image {image} of {this} cannot be pulled: {error}",
-        "start a node that holds it, allow TCP 10250 between nodes, or push it again (keelson images push)";
-    ImagePullFailed(image: String, error: String) [InTemplate]: "the image {image} of {this} cannot be pulled: {error}",
-        "check the registry's name, and that the node can reach it";
+    ImageNotHeld(image: String, error: String) as ImagePullFailed [NoUndo, Symptom, Silence]:
+        "the pushed image {image} of {this} cannot be fetched: {error}", "see which nodes hold it: keelson images list";
+    ImagePullFailed(image: String, error: String) [InTemplate, Symptom]: "the image {image} of {this} cannot be pulled: {error}",
+        "see whether the registry's name is right, and whether the node reaches it";
     PullDenied(image: String) as ImagePullFailed [InTemplate]: "the registry denies {this} the image {image}",
         "check the image's name, and give the pod an imagePullSecret for this registry";
     NoPullSecret(unused: String) as ImagePullFailed [InTemplate]: "{this} has no imagePullSecrets, and its registry asks for a login",
@@ -77,28 +85,28 @@ causes! {
             StartError::NoProgram => "correct the container's command: it has to be an executable file in the image",
             StartError::Other => "correct what the error names, in the container's spec or on its node",
         });
-    InitRunning(container: ContainerName, age: Age) [Symptom, InTemplate]:
+    InitRunning(container: ContainerName, age: Age) [Symptom, Failing, InTemplate]:
         "{container} of {this} still runs after {age}, and the pod waits for it", "see in its log what it waits for";
-    NotReady(container: ContainerName, probe: FailedProbe) [Symptom, InTemplate]:
+    NotReady(container: ContainerName, probe: FailedProbe) [Failing, InTemplate]:
         ("{container} of {this} fails {}", probe.describe()), ("{}", probe.remedy());
-    KilledByProbe(container: ContainerName, probe: FailedProbe) [Symptom, InTemplate]:
+    KilledByProbe(container: ContainerName, probe: FailedProbe) [Failing, InTemplate]:
         ("{container} of {this} is killed because it fails {}", probe.describe()), ("{}", probe.remedy());
-    KilledAtStart(container: ContainerName, probe: FailedProbe, allowed: Age) as KilledByProbe [Symptom, InTemplate]:
+    KilledAtStart(container: ContainerName, probe: FailedProbe, allowed: Age) as KilledByProbe [Symptom, Failing, InTemplate]:
         ("{container} of {this} is killed because it does not open its port in the {allowed} that are left by {}", probe.describe()),
-        "if it starts slowly, give it a startupProbe with a failureThreshold that covers its start; otherwise correct the port";
+        "see in its log whether it is still starting by then, which a startupProbe would allow for, or waits for something";
     LimitExceeded(container: ContainerName, limit: String) as OOMKilled [FailedStart, InTemplate]:
         "{container} of {this} exceeded its memory limit of {limit} and was killed (OOMKilled)", "{RAISE_MEMORY}";
     NodeOutOfMemory(container: ContainerName) as OOMKilled [InTemplate]:
         "{container} of {this} has no memory limit, and was killed when its node ran out of memory (OOMKilled)",
         "give the node's pods memory requests and limits that fit what they use";
-    Exited(container: ContainerName) [Symptom, InTemplate]:
+    Exited(container: ContainerName) [Failing, InTemplate]:
         "{container} of {this} exits with code 0, and is restarted because it should keep running",
         "run its process in the foreground, or use a Job for work that ends";
-    NoCommand(container: ContainerName) as Exited [Symptom, InTemplate]:
+    NoCommand(container: ContainerName) as Exited [Failing, InTemplate]:
         "{container} of {this} exits with code 0: it has no command, and the image's own ends at once",
         "give it a command that keeps running in the foreground";
     /// `error` is a line of the log, which is read only for a cause that is shown in full.
-    Crashed(container: ContainerName, code: i64, error: String, is_previous: bool) [Symptom, InTemplate]:
+    Crashed(container: ContainerName, code: i64, error: String, is_previous: bool) [Failing, InTemplate]:
         ("{container} of {this} exits with code {code}{}", after(": ", meaning(*code).map_or(error, |it| it.0))),
         ("{}see its whole log: kubectl logs -n {} {} -c {}{}", meaning(*code).map_or("", |it| it.1),
             quoted(&this.namespace), quoted(&this.name), quoted(&container.name), if *is_previous { " --previous" } else { "" });
@@ -124,14 +132,14 @@ causes! {
 
 const CREATE_SECRET: &str = "create it again with kubectl create secret docker-registry --docker-server=";
 
-/// Returns what shells and signals mean by an exit code, and the usual remedy.
-fn meaning(code: i64) -> Option<(&'static str, &'static str)> {
+/// Returns what shells and signals mean by an exit code, and the remedy where that follows.
+pub fn meaning(code: i64) -> Option<(&'static str, &'static str)> {
     Some(match code {
         126 => ("a file that it runs is not executable", "correct that file's mode; "),
         127 => ("a command that it runs is not found", "correct the command, or use an image that has it; "),
         132 => ("SIGILL, so it uses an instruction that the node's CPU lacks", "use a build for this CPU; "),
-        135 => ("SIGBUS, which mostly means that /dev/shm is full", "mount an emptyDir with medium: Memory there; "),
-        139 => ("SIGSEGV, an invalid memory access in the program", "try another version of the image; "),
+        135 => ("SIGBUS, which mostly means that /dev/shm is full", ""),
+        139 => ("SIGSEGV, an invalid memory access in the program", ""),
         _ => return None,
     })
 }
@@ -139,7 +147,7 @@ fn meaning(code: i64) -> Option<(&'static str, &'static str)> {
 fn remedy(obstacle: Option<&Obstacle>) -> &'static str {
     obstacle.map_or("add a node that meets the pod's needs", |obstacle| match obstacle {
         Obstacle::Resources => "lower the pod's requests, or add a node with room",
-        Obstacle::VolumeNode => "the pod can only run where its volume is: bring that node back, or use a new claim",
+        Obstacle::VolumeNode => "the pod can only run where its volume is: see what keeps it from that node",
         Obstacle::NoVolume => "create a PersistentVolume that fits the claim",
         Obstacle::ClaimInUse => "end the other pod that uses the claim",
         Obstacle::AntiAffinity => "make the anti-affinity a preferred one, or add a node",
@@ -147,7 +155,9 @@ fn remedy(obstacle: Option<&Obstacle>) -> &'static str {
         Obstacle::Spread => "loosen topologySpreadConstraints, or label the nodes",
         Obstacle::HostPort => "use another hostPort or a Service, or add a node",
         Obstacle::NodeAffinity => "correct the pod's nodeSelector or node affinity, or label a node",
-        Obstacle::Taint => "give the pod a toleration, or remove the taint",
+        Obstacle::Taint => {
+            "see which taint it is: a node that is down or under pressure has one too, and any other needs a toleration"
+        }
         Obstacle::Cordon => "uncordon a node",
     })
 }
@@ -159,6 +169,8 @@ pub struct FailedProbe {
     pub timeout: i64,
     pub recorded: String,
     pub error: ProbeError,
+    /// The probe asks for a program, a path or a port that the container was seen not to have.
+    pub is_mistake: bool,
 }
 
 impl FailedProbe {
@@ -170,8 +182,11 @@ impl FailedProbe {
         let FailedProbe { kind, timeout, .. } = self;
         match self.error {
             ProbeError::NoProgram => "use a program that the image has, or httpGet or tcpSocket".to_owned(),
-            ProbeError::Timeout => format!("raise the {kind}Probe's timeoutSeconds from {timeout}, or make it faster"),
-            _ => format!("correct the {kind}Probe, or give the application more time if it is only slow"),
+            _ if self.is_mistake => format!("make the {kind}Probe and the application agree on the port and the path"),
+            ProbeError::Timeout => {
+                format!("see in its log why it takes longer than the {kind}Probe's timeoutSeconds of {timeout}")
+            }
+            _ => format!("see in its log why the application fails the {kind}Probe"),
         }
     }
 }
@@ -214,7 +229,7 @@ hints! {
     NoToken: "it needs its service account's token, which is not mounted", "set automountServiceAccountToken: true";
     ServiceLink: "it reads a variable that a Service of that name sets to tcp://…, as a Service redis does with REDIS_PORT",
         "set enableServiceLinks: false, or set that variable yourself";
-    Localhost: "it connects to localhost, which is the pod itself", "use the name of the server's Service";
-    HiddenFile(path): "it misses a file in the volume at {path}, which hides what the image has there",
-        "fill the volume, mount single files with subPath, or mount the volume elsewhere";
+    Localhost: "it connects to localhost, which is the pod itself", "unless another of its containers should listen there, use the name of the server's Service";
+    HiddenFile(path): "it misses a file in the volume at {path}",
+        "see whether the volume should have that file, or hides one that the image has there";
 }

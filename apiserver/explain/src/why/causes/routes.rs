@@ -76,15 +76,16 @@ causes! {
     ConnectionsLimited(sent: Sent) as RateLimited [Advisory]: "{sent}", "raise the annotation {NGINX}/limit-connections";
     AddressNotAllowed(sent: Sent) [Advisory, NoUndo]: "{sent}",
         "add the client to {NGINX}/whitelist-source-range. Behind a load balancer, the gateway needs --trusted-proxies";
-    SignOnFailed(sent: Sent) [NoUndo]: "{sent}", "correct the annotation {NGINX}/auth-url, or repair its server";
-    BackendTimeout(sent: Sent): "{sent}",
-        "make the backend faster, or raise the annotation {NGINX}/proxy-read-timeout or the route's timeouts";
-    BackendOverloaded(sent: Sent): "{sent}", "give the backend more replicas";
-    BackendSilent(sent: Sent) as BackendUnreachable [NoUndo]: "{sent}",
-        "allow the gateway in the backend's NetworkPolicies, and check the firewalls between the nodes";
-    BackendUnreachable(sent: Sent): "{sent}", "check the Service's targetPort, and that the application listens on it";
+    SignOnFailed(sent: Sent) [NoUndo, Symptom]: "{sent}", "see whether the server in the annotation {NGINX}/auth-url responds";
+    BackendTimeout(sent: Sent) [Symptom]: "{sent}",
+        "see in the backend's log why it takes longer than the annotation {NGINX}/proxy-read-timeout or the route's timeouts allow";
+    BackendOverloaded(sent: Sent) [Symptom]: "{sent}", "see whether the backend has too few replicas, or waits for something";
+    BackendSilent(sent: Sent) as BackendUnreachable [NoUndo, Symptom, Silence]: "{sent}",
+        "run `sudo keelson doctor` on the nodes of the gateway and the backend, and see whether the backend accepts connections";
+    BackendUnreachable(sent: Sent) [Symptom, Silence]: "{sent}",
+        "see whether the backend listens on the Service's targetPort, and whether the gateway's node reaches it";
     BackendUntrusted(sent: Sent): "{sent}", "correct the BackendTLSPolicy, or the backend's certificate";
-    BackendBroke(sent: Sent): "{sent}", "see in the backend's log why it closes connections, and whether it speaks what it is sent";
+    BackendBroke(sent: Sent) [Symptom]: "{sent}", "see in the backend's log why it closes connections, and whether it speaks what it is sent";
     ProtocolMismatch(sent: Sent, protocol: String, speaks_no_tls: bool):
         ("the backend is sent {}: {sent}", match protocol.as_str() {
             _ if *speaks_no_tls => "TLS, and seems to expect plain HTTP",

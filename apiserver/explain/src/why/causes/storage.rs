@@ -15,11 +15,11 @@ pub const REPAIR_DISK: &str =
 causes! {
     enum StorageCause in Storage about this [NoUndo];
 
-    NoProvisioner(provisioner: String, age: Age, is_built_in: bool):
+    NoProvisioner(provisioner: String, age: Age, is_built_in: bool) [Symptom]:
         "the provisioner {provisioner} has not made a volume for {this} in {age}",
         ("{}", match is_built_in {
             true => "see whether the controllers run: keelson status",
-            false => "install or repair that provisioner, or use another StorageClass",
+            false => "see whether that provisioner is installed, and what its log says",
         });
     SchedulerSkipped(pod: Ref):
         "{pod} skips the scheduler by its nodeName, and {this} waits for the scheduler to place it (WaitForFirstConsumer)",
@@ -55,18 +55,16 @@ causes! {
     NoInodes(volume: String, used: u64, total: u64) as VolumeFull:
         "the volume {volume} of {this} has no inodes left: {used} of {total} are used", "delete files that it does not need, or enlarge it";
     VolumeFailed(volume: String, node: Ref): "the volume {volume} of {this} on {node} has turned read-only, or has failed", "{REPAIR_DISK}";
-    BlockedOnDisk(container: String, node: Ref):
+    BlockedOnDisk(container: String, node: Ref) [Symptom]:
         "container {container} of {this} is blocked in the kernel of {node}: most likely a disk or a file server hangs, or is frozen",
-        "on that machine, see what it waits for: ps -eLo state,wchan:30,comm | grep ^D, dmesg, and iostat -x";
+        "see on that machine what it waits for: ps -eLo state,wchan:30,comm | grep ^D, dmesg, and iostat -x";
 
     InvalidStandby(why: String): "{this} never fails over by itself: {why}", "correct the annotation";
     Unprotected(why: String) as InvalidStandby: "{this} would not fail over by itself: {why}", "remove that obstacle, and check `keelson volumes`";
-    StandbyBehind(summary: Summary): "{this} has no current standby: {summary}",
-        ("{}", match (&summary.node, summary.lag_seconds) {
-            (None, _) => "add a node that has room for the volume and can run its pods".to_owned(),
-            (_, Some(_)) => format!("if the volume's node is lost, give up the latest writes: {}", fail_over(this)),
-            (_, None) => "see that the standby's node runs and has room, and wait for the copy".to_owned(),
-        });
+    NoStandby(summary: Summary) as StandbyBehind: "{this} has no current standby: {summary}",
+        "add a node that has room for the volume and can run its pods";
+    StandbyBehind(summary: Summary) [Symptom, Silence]: "{this} has no current standby: {summary}",
+        "see in `keelson volumes` whether the copy catches up, and otherwise `keelson logs nodeagent` on both nodes";
     FailoverWaits(summary: Summary, why: String) as StandbyBehind:
         "the node or the disk of {this} is down, and its standby on {summary} does not take over by itself: {why}",
         ("remove that obstacle, bring the node back, or give up the latest writes: {}", fail_over(this));

@@ -1,7 +1,7 @@
 //! `keelson why --from POD --to SERVICE:PORT`: whether NetworkPolicies and host firewalls let a connection pass, and with `--try` whether it comes about.
 
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use keelson_objects::network_policy::{Direction, Namespaces, Peer};
 use keelson_objects::status::{GroupResource, StatusError};
@@ -24,6 +24,18 @@ pub fn between(
     let pod = from.read::<Pod>().filter(|_| from.group_and_kind() == ("", "Pod"));
     let source = End::of_pod(inquiry, pod.ok_or_else(|| StatusError::bad_request("a connection begins at a pod"))?);
     let (name, namespace) = (parameters.get("to"), non_empty(parameters.get("toNamespace")).unwrap_or(&from.namespace));
+    let typed = name.parse::<IpAddr>().ok();
+    let owner = typed.and_then(|address| service_at(inquiry, address, parameters.get("port")));
+    let (name, namespace) = match (typed, &owner) {
+        (_, Some(service)) => (&*service.name, &*service.namespace),
+        (Some(address), None) => return to_address(inquiry, &source, address, parameters),
+        (None, None) => (name, namespace),
+    };
+    if matches!(inquiry.entry(NAMESPACES, "", namespace), Lookup::Missing) {
+        return Err(StatusError::bad_request(format!(
+            "there is no namespace {namespace:?}; name a Service as SERVICE.NAMESPACE, and anything else by its IP address"
+        )));
+    }
     inquiry.require(RequestInfo::get("", SERVICES.1, namespace, name))?;
     for ((group, resource), namespace) in [(PODS, namespace), (POLICIES, namespace), (POLICIES, &from.namespace)] {
         inquiry.require(RequestInfo::list(group, resource, namespace))?;
@@ -69,14 +81,104 @@ pub fn between(
     }
     problems.extend([&*source.pod, &first].into_iter().find_map(|pod| nodes::blocked_traffic(inquiry, pod)));
     if parameters.get("try") == "true" {
-        let to = address(&service, port, &first)?;
-        let error = inquiry.sources.ask.dial(&source.pod, to)?;
-        match (non_empty(&error).map(|error| Detail::Attempt(from.to_ref(), to, error.into())), problems.first_mut()) {
-            (None, _) if is_allowed => state += &format!("; a connection to {to} came about"),
-            (None, _) => inquiry.note(format!("A connection to {to} came about, so not all of its pods deny it.")),
-            (Some(attempt), Some(problem)) => problem.details.push(attempt),
-            (Some(attempt), None) => problems.push(ConnectionFailed(attempt).of(&service)),
+        let own = address(&service, port, &first)?;
+        let to = SocketAddr::new(typed.unwrap_or(own.ip()), own.port());
+        let servers = BTreeSet::from_iter(backends().take(MAX_BACKENDS).map(|pod| pod.node()));
+        let nodes = [source.pod.node()].into_iter().chain(servers);
+        let failed = |attempt| nodes.fold(ConnectionFailed(attempt).of(&service), Problem::involving);
+        state += &attempt(inquiry, &source.pod, to, is_allowed, &mut problems, failed)?;
+    }
+    Ok((Finding::new(state, problems), Some(is_allowed)))
+}
+
+/// Opens the connection, and returns what the report's state adds. `failed` makes the problem if none is known.
+fn attempt(
+    inquiry: &Inquiry,
+    from: &Pod,
+    to: SocketAddr,
+    is_allowed: bool,
+    problems: &mut Vec<Problem>,
+    failed: impl FnOnce(Detail) -> Problem,
+) -> Result<String, StatusError> {
+    let error = inquiry.sources.ask.dial(from, to)?;
+    match (non_empty(&error).map(|error| Detail::Attempt(from.to_ref(), to, error.into())), problems.first_mut()) {
+        (None, _) if is_allowed => return Ok(format!("; a connection to {to} came about")),
+        (None, _) => inquiry.note(format!("A connection to {to} came about, so not all of its pods deny it.")),
+        (Some(attempt), Some(problem)) => problem.details.push(attempt),
+        (Some(attempt), None) => problems.push(failed(attempt)),
+    }
+    Ok(String::new())
+}
+
+/// Finds the Service that has an address. Several may share an external one, each with its own ports.
+fn service_at(inquiry: &Inquiry, address: IpAddr, port: &str) -> Option<Service> {
+    let text = address.to_string();
+    inquiry.mentioning::<Service>("", &format!("\"{text}\"")).find(|service| {
+        let mut external =
+            service.status.load_balancer.ingress.iter().map(|it| &it.ip).chain(&service.spec.external_ips);
+        service.spec.cluster_ips.contains(&text) || (external.any(|it| *it == text) && service.port(port).is_some())
+    })
+}
+
+/// Evaluates a TCP connection to a pod's address, or to one outside the cluster.
+fn to_address(
+    inquiry: &Inquiry,
+    source: &End,
+    address: IpAddr,
+    parameters: &Parameters,
+) -> Result<(Finding, Option<bool>), StatusError> {
+    let port = parameters.get("port").parse::<u16>();
+    let to = SocketAddr::new(address, port.map_err(|_| StatusError::bad_request("an address needs a port number"))?);
+    let mut pods = inquiry.mentioning::<Pod>("", &format!(r#"{{"ip":"{address}"}}"#));
+    let has_it = |pod: &Pod| {
+        !pod.spec.host_network && !pod.has_ended() && pod.status.pod_ips.iter().any(|it| it.ip.parse() == Ok(address))
+    };
+    let pod = pods.find(has_it);
+    for namespace in [&source.pod.namespace].into_iter().chain(pod.as_ref().map(|pod| &pod.namespace)) {
+        inquiry.require(RequestInfo::list(POLICIES.0, POLICIES.1, namespace))?;
+    }
+    let (from, is_pod) = (&*source.pod, pod.is_some());
+    let server = pod.as_ref().map_or(address.to_string(), |pod| pod.to_ref().to_string());
+    let own_node = if from.status.host_ip.parse() == Ok(address) { &*from.spec.node_name } else { "" };
+    let mut target = pod.map_or_else(|| End::outside(address, own_node), |pod| End::of_pod(inquiry, pod));
+    target.address = Some(address);
+    if !is_pod {
+        inquiry.note(format!(
+            "No pod or Service that you may read has the address {address}, so only egress was checked."
+        ));
+    }
+    let connection = Connection { source, target: &target, protocol: "TCP", port: to.port().into() };
+    let (mut problems, mut reasons) = (Vec::new(), Vec::new());
+    let sides = [(Direction::Egress, is_pod.then_some(&*target.pod)), (Direction::Ingress, Some(from))];
+    for (direction, peer) in sides.into_iter().take(if is_pod { 2 } else { 1 }) {
+        let flow = Flow {
+            client: from.to_ref().to_string(),
+            server: server.clone(),
+            protocol: "TCP".into(),
+            port: connection.port,
+        };
+        match connection.verdict(inquiry, direction)? {
+            Verdict::Allowed(reason) => reasons.push(reason),
+            Verdict::Denied(policies) => {
+                let problem = denied(inquiry, policies, direction, flow, peer);
+                problems.push(problem.detail((!is_pod).then_some(Detail::OutsidePeer(address))));
+            }
         }
+    }
+    let is_allowed = problems.is_empty();
+    let mut state = match is_allowed {
+        true => format!("is allowed to connect to {to}: {}", reasons.join("; ")),
+        false => format!("cannot connect to {to}"),
+    };
+    problems.extend(
+        is_pod.then(|| [from, &target.pod].into_iter().find_map(|pod| nodes::blocked_traffic(inquiry, pod))).flatten(),
+    );
+    if parameters.get("try") == "true" {
+        let failed = |attempt| match is_pod {
+            true => ConnectionFailed(attempt).of(from).involving(from.node()).involving(target.pod.node()),
+            false => OutsideConnectionFailed(attempt).of(from),
+        };
+        state += &attempt(inquiry, from, to, is_allowed, &mut problems, failed)?;
     }
     Ok((Finding::new(state, problems), Some(is_allowed)))
 }

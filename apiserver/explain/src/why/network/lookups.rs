@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use keelson_wire::observation::Lookup;
 
+use super::name_servers::{self, Rule};
 use crate::why::prelude::*;
 
 /// Only the most frequent of one pod are explained.
@@ -46,6 +47,12 @@ fn explain(inquiry: &Inquiry, pod: &Pod, lookup: &Lookup, times: Times) -> Optio
     let own = |cause: NetworkCause| cause.of(pod).shared(format!("{} {asked}", pod.namespace));
     if let Some((host, service)) = readings.iter().find_map(|it| Some((it.0, inquiry.find::<Service>(it.2, it.1)?))) {
         let cause = of_service(inquiry, &service, (asked, host), times)?;
+        if let DanglingAlias(_, target) = &cause {
+            let by_rule = Rule::of(inquiry, target).problem(target, lookup.is_server_failure);
+            let failed =
+                by_rule.or_else(|| lookup.is_server_failure.then(|| name_servers::failed(inquiry, pod, target, true)));
+            return Some(failed.unwrap_or_else(|| own(cause)).involving(service.to_ref()));
+        }
         // Only pods that wait for each other's names have no cause of their own.
         if matches!(cause, NoReadyPod(..)) && !service.selects(pod) {
             return inquiry.follow_server(&service).into_iter().next();
@@ -59,10 +66,8 @@ fn explain(inquiry: &Inquiry, pod: &Pod, lookup: &Lookup, times: Times) -> Optio
         (Some(&(_, name, within)), near) => {
             own(near.unwrap_or(NoService(name.into(), within.into()))).involving(Ref::new("Service", within, name))
         }
-        (None, None) if lookup.is_server_failure => {
-            NameServersFail(pod.node()).of(pod).shared(pod.node()).involving(pod.node())
-        }
-        (None, near) => own(near.unwrap_or(UnknownName(asked.clone()))),
+        (None, Some(near)) if !lookup.is_server_failure => own(near),
+        (None, _) => name_servers::failed(inquiry, pod, asked, lookup.is_server_failure),
     })
 }
 

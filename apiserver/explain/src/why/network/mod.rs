@@ -3,6 +3,7 @@
 pub mod connection;
 mod host_firewall;
 pub mod lookups;
+mod name_servers;
 pub mod policies;
 pub mod ports;
 pub mod traffic;

@@ -82,10 +82,9 @@ impl Failure<'_> {
                 self.effect_of(self.inquiry.follow_server(pod))
             }
             (Outcome::Refused, Identity::Pod(pod)) => Vec::from_iter(self.refused(pod)),
-            (Outcome::Refused, _) if self.times.is_recent() => vec![self.own(PortClosed(self.flow(), self.times))],
+            (Outcome::Refused, _) if self.times.is_recent() => vec![self.own(Refused(self.flow(), self.times))],
             (Outcome::NoResponse, Identity::Pod(_) | Identity::HiddenPod(_) | Identity::Node(_)) => {
-                let nodes = [client, server].into_iter().filter_map(Party::pod).map(Pod::node);
-                vec![nodes.fold(self.own(NoResponse(self.flow(), self.times)), Problem::involving)]
+                vec![self.no_response()]
             }
             (Outcome::NoResponse, _) => {
                 vec![self.own(NoResponseOutside(self.flow(), self.times)).detail(self.written_in_spec())]
@@ -96,6 +95,21 @@ impl Failure<'_> {
             problem.is_advisory = !self.times.is_ongoing() || matches!(problem.cause, Cause::Network(ReadyTooEarly(_)));
         }
         problems
+    }
+
+    fn no_response(&self) -> Problem {
+        let Traffic { client, server, .. } = self.traffic;
+        let pods = Vec::from_iter([client, server].into_iter().filter_map(Party::pod));
+        let mut problem =
+            pods.iter().map(|pod| pod.node()).fold(self.own(NoResponse(self.flow(), self.times)), Problem::involving);
+        if let Identity::Node(name) = &server.identity {
+            problem.involved.push(Ref::new("Node", "", name));
+        }
+        let complete = &self.inquiry.sources.nodes().complete;
+        let is_counted = pods.len() == 2 && pods.iter().all(|pod| complete.contains(&pod.spec.node_name));
+        problem
+            .ruling_out(server.pod().map(|pod| RuledOut::Server(pod.to_ref())))
+            .ruling_out(is_counted.then_some(RuledOut::Policy))
     }
 
     fn flow(&self) -> Flow {
@@ -172,8 +186,16 @@ impl Failure<'_> {
         let (inquiry, port, ready) = (self.inquiry, self.traffic.port, self.inquiry.age(pod.ready_since()));
         let closed = self.own(PortClosed(self.flow(), self.times));
         let Some(listeners) = inquiry.sources.listeners(pod) else {
-            return (self.times.is_ongoing() && !self.times.is_before(ready)).then_some(closed);
+            let is_current = self.times.is_ongoing() && !self.times.is_before(ready);
+            return is_current.then(|| self.own(Refused(self.flow(), self.times)));
         };
+        // A socket of IPv6 takes both families.
+        let on_port =
+            || listeners.iter().filter(|it| it.protocol == self.traffic.protocol && i64::from(it.port) == port);
+        if self.traffic.server.address.is_ipv6() && on_port().count() > 0 && on_port().all(|it| it.address == "0.0.0.0")
+        {
+            return Some(ListensOnIpv4(port).of(pod).keyed(port).detail(self.effect()));
+        }
         if ports::is_open(&listeners, self.traffic.protocol, port) {
             // Nobody expects the first version to serve from its first second.
             inquiry.controller(pod)?.annotation(REVISION).filter(|revision| *revision != "1")?;

@@ -124,7 +124,7 @@ impl Instance<'_> {
         let kind = if self.status.started == Some(false) { "startup" } else { "readiness" };
         let (probe, failed, listening) = (!self.status.ready).then(|| self.failed_probe(kind))??;
         // More time cures none of these. The pod's condition has changed after the start only if it had been ready.
-        let is_mistake = matches!(failed.error, ProbeError::NoProgram | ProbeError::NoPath) || listening.is_some();
+        let is_mistake = failed.is_mistake;
         let was_ready = self.inquiry.age(started) - self.inquiry.age(self.pod.ready_since()) > 1;
         let allowed = if is_mistake || was_ready { probe.allowance() } else { probe.allowance().max(START) };
         let has_failed = !failed.recorded.is_empty();
@@ -175,7 +175,9 @@ impl Instance<'_> {
             let is_telling = listeners.iter().any(|it| i64::from(it.port) == port || !self.declares_port_of(probe));
             is_telling.then(|| ports::listening(self.pod, &listeners))
         });
-        let failed = FailedProbe { kind, action, timeout: probe.timeout_seconds, recorded: recorded.into(), error };
+        let is_mistake = matches!(error, ProbeError::NoProgram | ProbeError::NoPath) || listening.is_some();
+        let failed =
+            FailedProbe { kind, action, timeout: probe.timeout_seconds, recorded: recorded.into(), error, is_mistake };
         Some((probe, failed, listening))
     }
 

@@ -1,17 +1,21 @@
 //! Errors in a container's last log lines that its pod's spec brings about.
 
+use super::start;
 use crate::why::prelude::*;
+use crate::why::storage;
 
 const MAX_CONTAINERS: usize = 3;
 const MAX_QUOTE_LENGTH: usize = 160;
 
 /// Makes a crash say what the log adds to it.
-pub fn interpret(problem: &mut Problem, pod: &Pod) {
+pub fn interpret(inquiry: &Inquiry, problem: &mut Problem, pod: &Pod) {
     let Cause::Pod(Crashed(container, code, error, _)) = &mut problem.cause else { return };
     let mut lines = problem.log.iter().rev().filter(|line| !line.trim().is_empty());
     let line = lines.clone().find(|line| is_error(line)).or(lines.next());
     error.extend(line.iter().flat_map(|line| line.chars()).take(MAX_QUOTE_LENGTH));
-    if let Some(hint) = pod.container(&container.name).and_then(|spec| hint(&problem.log.join("\n"), pod, spec)) {
+    if let Some(hint) =
+        pod.container(&container.name).and_then(|spec| hint(inquiry, &problem.log.join("\n"), pod, spec))
+    {
         problem.cause = CrashedBySpec(container.clone(), *code, hint).into();
     }
 }
@@ -24,7 +28,7 @@ pub fn of_running_pod(inquiry: &Inquiry, pod: &Pod) -> Option<Problem> {
         // A running server misses files whenever a client asks for one.
         let last = log.iter().rev().take(2).map(|line| line.to_ascii_lowercase());
         let mut errors = last.filter(|line| !["info", "no such file", "not found"].iter().any(|it| line.contains(it)));
-        let Some(hint) = errors.find_map(|line| hint(&line, pod, container)) else {
+        let Some(hint) = errors.find_map(|line| hint(inquiry, &line, pod, container)) else {
             let line = log.last().filter(|line| is_error(line))?;
             inquiry.note(format!("The log of container {} of {} ends with: {line}", container.name, pod.to_ref()));
             return None;
@@ -43,7 +47,7 @@ fn is_error(line: &str) -> bool {
     has_word(line, &["error", "fatal", "failed", "denied"])
 }
 
-fn hint(log: &str, pod: &Pod, container: &Container) -> Option<LogHint> {
+fn hint(inquiry: &Inquiry, log: &str, pod: &Pod, container: &Container) -> Option<LogHint> {
     let (log, spec, security) = (log.to_ascii_lowercase(), &pod.spec, &container.security_context);
     let says = |any: &str| any.split('|').any(|text| log.contains(text));
     let is_not_root = [security, &spec.security_context].iter().any(|it| it.run_as_user != 0 || it.run_as_non_root);
@@ -54,6 +58,11 @@ fn hint(log: &str, pod: &Pod, container: &Container) -> Option<LogHint> {
     let mut projections = spec.volumes.iter().flat_map(|volume| &volume.projected.sources);
     let has_audience = projections.any(|source| !source.service_account_token.audience.is_empty());
     let is_locked = has_word(&log, &["lock", "locked"]) && says("another|unavailable|already|in use|held|is locked");
+    // After a power cut or a failover, the lock is one that the pod itself has left.
+    let shares_claim = || {
+        start::claims(inquiry, pod)
+            .any(|claim| storage::users(inquiry, &claim).any(|it| it.uid != pod.uid && !it.has_ended()))
+    };
     let has_links = spec.enable_service_links != Some(false);
     let mount = container.volume_mounts.iter().find(|mount| log.contains(&mount.mount_path.to_ascii_lowercase()));
     let path = mount.map(|mount| mount.mount_path.clone()).unwrap_or_default();
@@ -63,7 +72,7 @@ fn hint(log: &str, pod: &Pod, container: &Container) -> Option<LogHint> {
         is_on_disk && mount.is_some_and(|mount| !mount.read_only)
     };
     Some(match mount.and_then(|mount| pod.volume(&mount.name)) {
-        _ if is_locked && spec.volumes.iter().any(|volume| volume.claim().is_some()) => LogHint::Locked,
+        _ if is_locked && shares_claim() => LogHint::Locked,
         Some(volume) if says(".sh: permission denied") && is_plain(volume) => LogHint::PlainScript,
         Some(_) if says("are too open|group or world access") => LogHint::OpenKey,
         _ if says("unauthorized") && has_audience => LogHint::OtherAudience,

@@ -11,7 +11,7 @@ mod start;
 
 use super::admission::denials;
 use super::network::{lookups, traffic};
-use super::nodes;
+use super::{nodes, pressure};
 use crate::why::prelude::*;
 
 pub fn pod(inquiry: &Inquiry, pod: &Pod) -> Finding {
@@ -36,19 +36,19 @@ pub fn pod(inquiry: &Inquiry, pod: &Pod) -> Finding {
 }
 
 fn failure(inquiry: &Inquiry, pod: &Pod) -> Vec<Problem> {
-    let message = pod.status.message.clone();
-    vec![match &*pod.status.reason {
+    let (message, node) = (pod.status.message.clone(), inquiry.find::<Node>("", &pod.spec.node_name));
+    let own = match &*pod.status.reason {
         "" => return containers::problems(inquiry, pod),
-        "Evicted" => {
-            let (evicted, node) = (Evicted(message).of(pod), inquiry.find("", &pod.spec.node_name));
-            match node.filter(Node::is_ready).and_then(|node| nodes::outage(inquiry, &node)) {
-                Some(pressure) => pressure.detail(Detail::Symptom(evicted.message())),
-                None => evicted.involving(pod.node()),
-            }
-        }
-        "DeadlineExceeded" => PodDeadline.of(pod),
-        "SysctlForbidden" => SysctlForbidden(message).of(pod),
+        "DeadlineExceeded" => return vec![PodDeadline.of(pod)],
+        "SysctlForbidden" => return vec![SysctlForbidden(message).of(pod)],
+        "Evicted" => pressure::past_eviction(pod, node.as_ref()),
         reason => EndedByNode(reason.into(), message).of(pod),
+    };
+    let is_for_room = pod.status.reason == "Evicted" || pod.status.reason.starts_with("OutOf");
+    let is_of_node = is_for_room && !matches!(own.cause, Cause::Pod(Evicted(_)));
+    vec![match node.filter(|node| is_of_node && node.is_ready()).and_then(|node| nodes::outage(inquiry, &node)) {
+        Some(pressure) => pressure.detail(Detail::Symptom(own.message())),
+        None => own,
     }]
 }
 
@@ -63,9 +63,14 @@ fn with_observed(inquiry: &Inquiry, pod: &Pod, mut problems: Vec<Problem>) -> Ve
     let mut observed = Vec::from_iter(checks.flat_map(|check| check(inquiry, pod)));
     observed.extend(problems.first().into_iter().flat_map(|first| nodes::behind(inquiry, pod, first)));
     observed.sort_by_key(|problem| (problem.is_advisory, problem.cause.is(Tag::OftenMeant)));
+    if let Some(first) = problems.first_mut().filter(|first| first.cause.is(Tag::Failing) && observed.is_empty()) {
+        let is_observed = !inquiry.has_crossed() && !pod.spec.host_network && inquiry.may_observe(&pod.namespace);
+        let is_complete = is_observed && inquiry.sources.nodes().complete.contains(&pod.spec.node_name);
+        first.ruled_out.extend(is_complete.then(|| RuledOut::Observations(pod.to_ref())));
+    }
     let explains = |(Problem { cause, .. }, symptom): (&Problem, &Problem)| {
         let breaks_start = cause.is(Tag::BreaksStart) && symptom.cause.is(Tag::FailedStart);
-        breaks_start || (symptom.cause.is(Tag::Symptom) && !cause.is(Tag::OftenMeant))
+        breaks_start || (symptom.cause.is(Tag::Failing) && !cause.is(Tag::OftenMeant))
     };
     if observed.first().zip(problems.first()).is_some_and(explains) {
         let symptom = std::mem::replace(&mut problems[0], observed.remove(0));
@@ -103,6 +108,6 @@ pub fn add_evidence(inquiry: &Inquiry, problem: &mut Problem) {
         && let Some(pod) = inquiry.find(&pod.namespace, &pod.name)
     {
         problem.log = inquiry.sources.ask.last_lines(&pod, &container, previous).unwrap_or_default();
-        logs::interpret(problem, &pod);
+        logs::interpret(inquiry, problem, &pod);
     }
 }

@@ -2,21 +2,40 @@
 
 use serde_json::Value;
 
+use crate::why::nodes;
 use crate::why::prelude::*;
 
 pub fn failed(inquiry: &Inquiry, pod: &Pod, image: &str, message: &str) -> Problem {
     let host = image.split_once('/').map(|(host, _)| host);
     let registry = host.filter(|host| host.contains(['.', ':']) || *host == "localhost").unwrap_or("docker.io");
-    match recorded::pull_error(message) {
-        (error, Some(PullError::NotFound)) => ImageNotFound(image.into(), error.into()).of(pod).shared(image),
-        (error, Some(PullError::NotHeld)) => ImageNotHeld(image.into(), error.into()).of(pod).shared(image),
-        (error, Some(PullError::Denied)) => {
+    let (error, meaning) = recorded::pull_error(message);
+    if let Some(pushed) = inquiry.sources.pushed(pod, image) {
+        return not_fetched(
+            inquiry,
+            pod,
+            ImageNotHeld(image.into(), error.into()).of(pod).shared(image),
+            &pushed.holders,
+        );
+    }
+    match meaning {
+        Some(PullError::NotFound) => ImageNotFound(image.into(), error.into()).of(pod).shared(image),
+        Some(PullError::Denied) => {
             let mut problem = PullDenied(image.into()).of(pod).shared(format!("{} {image}", pod.namespace));
             problem.involved.extend(pull_secrets(pod));
             of_secrets(inquiry, pod, registry).into_iter().for_each(|cause| problem.deepen(cause));
             problem.detail(Detail::Quote(error.into()))
         }
-        (error, None) => ImagePullFailed(image.into(), error.into()).of(pod).shared(registry).involving(pod.node()),
+        None => ImagePullFailed(image.into(), error.into()).of(pod).shared(registry).involving(pod.node()),
+    }
+}
+
+/// A pushed image comes from its holders, and from no registry.
+fn not_fetched(inquiry: &Inquiry, pod: &Pod, problem: Problem, holders: &[String]) -> Problem {
+    let holders = Vec::from_iter(holders.iter().filter_map(|name| inquiry.find::<Node>("", name)));
+    let ready = Vec::from_iter(holders.iter().filter(|node| node.is_ready()).map(|node| node.to_ref()));
+    match holders.first().filter(|_| ready.is_empty()).and_then(|node| nodes::outage(inquiry, node)) {
+        Some(outage) => outage.detail(Detail::Effect(problem.message())),
+        None => ready.into_iter().fold(problem.involving(pod.node()), Problem::involving),
     }
 }
 

@@ -7,6 +7,7 @@ use crate::why::{nodes, storage};
 
 /// Seconds after which a component that has said nothing is taken to be absent.
 const SILENCE: i64 = 20;
+const MAX_SIBLINGS: usize = 50;
 
 pub fn unscheduled(inquiry: &Inquiry, pod: &Pod) -> Vec<Problem> {
     if let Some(gates) = List::if_any(pod.spec.scheduling_gates.iter().map(|gate| &gate.name)) {
@@ -28,8 +29,12 @@ pub fn unscheduled(inquiry: &Inquiry, pod: &Pod) -> Vec<Problem> {
 fn unschedulable(inquiry: &Inquiry, pod: &Pod, message: &str) -> Option<Problem> {
     let (of_nodes, obstacles) = recorded::obstacles(message)?;
     let mut problem = Unschedulable(of_nodes.into(), obstacles.clone(), None).of(pod);
-    if let Some(outage) = obstacles.contains(&Obstacle::Taint).then(|| lost_nodes(inquiry, pod)).flatten() {
+    let may_be_outage = obstacles.iter().any(|it| matches!(it, Obstacle::Taint | Obstacle::Resources));
+    if let Some(outage) = may_be_outage.then(|| lost_nodes(inquiry, pod)).flatten() {
         return Some(outage.detail(Detail::Effect(problem.message())));
+    }
+    if let Some(outage) = may_be_outage.then(|| displacing(inquiry, pod)).flatten() {
+        return Some(outage.detail(Detail::Symptom(problem.message())));
     }
     let workload = inquiry.workload_of(pod);
     if obstacles.contains(&Obstacle::Resources)
@@ -52,6 +57,14 @@ fn lost_nodes(inquiry: &Inquiry, pod: &Pod) -> Option<Problem> {
     let mut outages =
         Node::each(inquiry.search(NODES, "", |it| selector.matches(it))).map(|it| nodes::outage(inquiry, &it));
     outages.next()?.filter(|_| outages.all(|outage| outage.is_some()))
+}
+
+/// Returns the problem of a node that still has a pod of the same controller. The other nodes may have no room for its replacement.
+fn displacing(inquiry: &Inquiry, pod: &Pod) -> Option<Problem> {
+    let owner = pod.controller()?;
+    let siblings = inquiry.mentioning::<Pod>(&pod.namespace, &owner.uid).take(MAX_SIBLINGS);
+    let mut displaced = siblings.filter(|sibling| sibling.is_leaving() || sibling.has_failed());
+    displaced.find_map(|sibling| nodes::outage(inquiry, &inquiry.find("", &sibling.spec.node_name)?))
 }
 
 pub fn claims(inquiry: &Inquiry, pod: &Pod) -> impl Iterator<Item = Claim> {

@@ -3,7 +3,7 @@
 /**
  * @typedef {{kind: string, namespace?: string, name: string, group?: string, resource?: string}} Ref
  * @typedef {{reason: string, object: Ref, message: string, details: string[], log: string[], next: string,
- *   chain: {object: Ref, state: string}[], affected: Ref[]}} Cause
+ *   symptom?: boolean, ruledOut?: string[], changes?: string[], chain: {object: Ref, state: string}[], affected: Ref[]}} Cause
  * @typedef {{state: string, healthy: boolean, causes: Cause[], notes: string[]}} Why
  * @typedef {{span: string, parent?: string, process: string, name: string, start: number, end: number,
  *   attributes?: Record<string, string>, error?: string}} Span

@@ -1,0 +1,24 @@
+//! The typed findings of this machine, which `keelson why` reads from `keelson status -o json`.
+
+use k8s_openapi::api::core::v1::Node;
+use keelson_questions::findings::Finding;
+use keelson_supervisor::api;
+use keelson_supervisor::cluster::Cluster;
+
+use crate::wireguard::Reports;
+
+/// Returns the tunnels of this machine that do not get to a node. One that is not Ready, or has no key, is a problem of its own.
+pub fn of_tunnels(cluster: &Cluster, reports: &Reports, node: &Node) -> Vec<Finding> {
+    let has_key = node.metadata.annotations.iter().any(|all| all.contains_key(keelson_mesh::ANNOTATION));
+    if cluster.is_trial || !cluster.networking.is_encrypted() || !has_key || !api::is_ready(node) {
+        return Vec::new();
+    }
+    let peer = node.metadata.name.as_deref().unwrap_or_default();
+    let paths = reports.iter().filter_map(|(own, report)| Some((own, report.peers.get(peer)?)));
+    paths.filter_map(|(own, path)| Finding::of_tunnel(own, peer, path.via.is_some(), path.has_handshake)).collect()
+}
+
+/// Wraps a problem whose message has its remedy.
+pub fn of_machine(message: &str) -> Finding {
+    Finding::Machine { message: message.to_owned(), next: String::new() }
+}
