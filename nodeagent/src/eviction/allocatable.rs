@@ -48,7 +48,7 @@ impl Enforcer {
     }
 
     /// Sets the memory limit if that is still to do, and returns what the pods have left of a limit that is in force.
-    pub(super) fn sync(&mut self, context: &Context) -> Option<Level> {
+    pub(crate) fn sync(&mut self, context: &Context) -> Option<Level> {
         if self.state == State::InForce && self.memory.is_none() {
             return None;
         }

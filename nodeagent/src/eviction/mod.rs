@@ -35,6 +35,10 @@ const PERIOD: Duration = Duration::from_secs(10);
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// Seconds between the stop signal and the kill.
 const GRACE: i64 = 1;
+/// `keelson` keeps this file in the agent's directory while a rollout tries a change, which it undoes if the node reports pressure.
+const PROBATION: &str = "probation";
+/// The file counts only for this long after the agent's start, in case that the rollout has hung.
+const MAX_PROBATION: Duration = Duration::from_secs(180);
 
 pub struct Evictor {
     pub context: Context,
@@ -56,11 +60,14 @@ pub struct Evictor {
 impl Evictor {
     /// Runs until the process stops. It can be called again after a panic.
     pub(crate) async fn keep(&mut self, mut enforcer: Option<&mut Enforcer>) -> Result<(), BoxError> {
-        let pods = self.pods();
+        let (pods, began) = (self.pods(), Instant::now());
         let relieving = async {
             loop {
                 let memory = enforcer.as_mut().and_then(|enforcer| enforcer.sync(&self.context));
-                if let Err(error) = self.sync(memory).await {
+                let only_reports =
+                    began.elapsed() < MAX_PROBATION && self.context.node.root_dir.join(PROBATION).exists();
+                let synced = if only_reports { self.report(memory).await } else { self.sync(memory).await };
+                if let Err(error) = synced {
                     tracing::warn!(%error, "cannot tell whether the node is short of anything, or relieve it");
                 }
                 tokio::time::sleep(PERIOD).await;
@@ -103,6 +110,12 @@ impl Evictor {
             self.changed.notify_one();
         }
         urgent
+    }
+
+    /// Updates the node's conditions, and removes nothing.
+    pub(crate) async fn report(&mut self, pods: Option<Level>) -> Result<(), BoxError> {
+        self.evaluate(&Survey::take(&self.context, pods).await?);
+        Ok(())
     }
 
     /// `pods` is the memory of the pods' cgroup, if that has a limit.

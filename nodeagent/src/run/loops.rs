@@ -44,6 +44,8 @@ pub struct Loops {
     pushed: Arc<Holder>,
     /// Tells the heartbeat to report the node's status at once.
     status_changed: Arc<Notify>,
+    /// Tells the heartbeat that the node's pressure has been measured for the first time.
+    pressure_known: Notify,
 }
 
 impl Loops {
@@ -77,6 +79,7 @@ impl Loops {
             pushed,
             directory: Directory::default(),
             status_changed: Arc::default(),
+            pressure_known: Notify::new(),
         }
     }
 
@@ -122,6 +125,8 @@ impl Loops {
             changed: self.status_changed.clone(),
             registered,
         };
+        // A rollout takes the first status as the verdict on new thresholds.
+        self.pressure_known.notified().await;
         named("the heartbeat", supervised!("heartbeat", heartbeat.keep())).await
     }
 
@@ -205,6 +210,10 @@ impl Loops {
             changed: status_changed.clone(),
             leaving: None,
         };
+        if let Err(error) = evictor.report(enforcer.sync(context)).await {
+            tracing::warn!(%error, "cannot tell whether the node is short of anything");
+        }
+        self.pressure_known.notify_one();
         let collection = supervised!("image-gc", collector::keep(context.clone(), policy, &mut requests));
         let eviction = supervised!("eviction", evictor.keep(Some(&mut enforcer)));
         tokio::try_join!(named("the removal of images", collection), named("the eviction of pods", eviction))?;

@@ -12,7 +12,8 @@ use keelson_supervisor::files;
 
 use super::machines::{self, Machine, Role};
 use super::package::Package;
-use super::plan::{Change, Rollout, State};
+use super::plan::{Change, Rollout};
+use super::progress;
 use super::protocol::Request;
 use super::record::{self, Record};
 use crate::config::shared::Settings;
@@ -93,14 +94,14 @@ pub async fn upgrade(layout: &Layout, cluster: &Cluster, options: &UpgradeOption
     let given = describe_packages(&options.packages)?;
     let packages: Vec<Package> = given.iter().map(|(package, _)| package.clone()).collect();
     let record = Record::read(layout, cluster).await?;
-    let last = record.upgrade.as_ref().filter(|last| last.failure.is_none());
+    let last = record.upgrade.as_ref().and_then(Rollout::in_force);
     // With the same ID, machines that have been upgraded are left alone when a package for further ones is added.
     let id = match last.map(|last| &last.change) {
         Some(Change::Upgrade { id, packages: earlier }) if earlier.iter().all(|it| packages.contains(it)) => id.clone(),
         _ => hex::encode(rand::random::<[u8; 6]>()),
     };
     let change = Change::Upgrade { id, packages };
-    if !last.is_some_and(|last| last.is_active() && last.change == change) {
+    if !record.upgrade.as_ref().is_some_and(|last| is_under_way(last, &change)) {
         let rollout = prepare(layout, cluster, &record, change, &options.batch).await?;
         Progress::unnumbered()
             .step("Copying the packages to the servers", distribute(layout, &rollout, &given))
@@ -108,6 +109,10 @@ pub async fn upgrade(layout: &Layout, cluster: &Cluster, options: &UpgradeOption
         begin(layout, cluster, UPGRADE, record, &rollout).await?;
     }
     follow(layout, cluster, UPGRADE, false).await
+}
+
+fn is_under_way(rollout: &Rollout, change: &Change) -> bool {
+    rollout.failure.is_none() && rollout.is_active() && rollout.change == *change
 }
 
 fn describe_packages(paths: &[PathBuf]) -> Result<Vec<(Package, &Path)>> {
@@ -145,11 +150,12 @@ pub async fn configure(layout: &Layout, cluster: &Cluster, action: ConfigAction)
             let settings = Settings::read(&path)?;
             prune.check(&present, &settings)?;
             say!("The settings are: {}", Vec::from_iter(settings.servers.keys().map(String::as_str)).join(", "));
-            match record.settings.clone().filter(|last| last.failure.is_none() && settings == present) {
-                Some(last) if last.is_active() => {}
+            let in_force = record.settings.as_ref().and_then(Rollout::in_force).filter(|_| settings == present);
+            match in_force.map(|rollout| rollout.change.clone()) {
+                Some(change) if record.settings.as_ref().is_some_and(|last| is_under_way(last, &change)) => {}
                 // This tries the machines again that have failed, and keeps the way back.
-                Some(last) => {
-                    let rollout = prepare(layout, cluster, &record, last.change, &batch).await?;
+                Some(change) => {
+                    let rollout = prepare(layout, cluster, &record, change, &batch).await?;
                     begin(layout, cluster, SETTINGS, record, &rollout).await?;
                 }
                 None => replace_settings(layout, cluster, record, &settings, &batch).await?,
@@ -158,7 +164,9 @@ pub async fn configure(layout: &Layout, cluster: &Cluster, action: ConfigAction)
         }
         ConfigAction::Export { directory } => export(present, &directory),
         ConfigAction::Undo(prune) => {
-            if let Some(Change::Settings { from, .. }) = record.settings.map(|last| last.change) {
+            if let Some(Change::Settings { from, .. }) =
+                record.settings.and_then(|last| last.undoing()).map(|it| it.change)
+            {
                 prune.check(&present, &record::read_settings(layout, from.as_ref()).await?)?;
             }
             go_back(layout, cluster, SETTINGS).await
@@ -174,19 +182,9 @@ async fn replace_settings(
     batch: &Batch,
 ) -> Result<()> {
     let (from, to) = (record.settings_revision().cloned(), hex::encode(rand::random::<[u8; 6]>()));
-    let obsolete = match record.settings.clone() {
-        Some(Rollout { change: Change::Settings { to, .. }, is_back: true, .. }) => Some(to),
-        Some(Rollout { change: Change::Settings { from, .. }, .. }) => from,
-        _ => None,
-    };
     let rollout = prepare(layout, cluster, &record, Change::Settings { from, to: to.clone() }, batch).await?;
     record::write_settings(layout, &to, settings).await?;
-    begin(layout, cluster, SETTINGS, record, &rollout).await?;
-    if let Some(revision) = obsolete {
-        // The rollout may be restarting the store already, and a revision that stays does no harm.
-        let _ = record::delete_settings(layout, &revision).await;
-    }
-    Ok(())
+    begin(layout, cluster, SETTINGS, record, &rollout).await
 }
 
 fn export(settings: Settings, directory: &Path) -> Result<()> {
@@ -252,14 +250,23 @@ async fn update(
 ) -> Result<()> {
     let attempt = async || {
         let mut record = Record::read(layout, cluster).await?;
-        let edited = edit(&mut record);
-        let Ok(rollout) = &edited else { return Ok(edited) };
-        *kind(&mut record) = Some(rollout.clone());
-        if record.write(layout).await? { Ok(edited) } else { Err(Error::new("the rollouts keep changing")) }
+        let rollout = match edit(&mut record) {
+            Ok(rollout) => rollout,
+            Err(error) => return Ok(Err(error)),
+        };
+        let replaced = kind(&mut record).replace(rollout.clone());
+        match record.write(layout).await? {
+            true => Ok(Ok((rollout, replaced))),
+            false => Err(Error::new("the rollouts keep changing")),
+        }
     };
-    let rollout = retry(WRITE_TIMEOUT, POLL, attempt).await??;
+    let (rollout, replaced) = retry(WRITE_TIMEOUT, POLL, attempt).await??;
     // One server is enough, and this one has been woken before.
     let _ = wake(layout, &rollout).await;
+    for obsolete in replaced.iter().flat_map(Rollout::revisions).filter(|it| !rollout.revisions().contains(it)) {
+        // The rollout may be restarting the store already, and a revision that stays does no harm.
+        let _ = record::delete_settings(layout, obsolete).await;
+    }
     Ok(())
 }
 
@@ -270,7 +277,7 @@ async fn begin(layout: &Layout, cluster: &Cluster, kind: Kind, mut seen: Record,
     let replace = |record: &mut Record| {
         require_idle(record)?;
         match target(record) == expected {
-            true => Ok(rollout.clone()),
+            true => Ok(rollout.clone().after(kind(record).as_ref())),
             false => Err(Error::new("somebody else has made a change meanwhile").hint("type the command again")),
         }
     };
@@ -285,14 +292,15 @@ fn no_rollout() -> Error {
 async fn go_back(layout: &Layout, cluster: &Cluster, kind: Kind) -> Result<()> {
     super::coordinator::wake(layout)?;
     let cancel = |record: &mut Record| {
-        let mut rollout = kind(record).clone().ok_or_else(no_rollout)?;
-        if rollout.is_undone() {
-            return Err(Error::new("nothing was changed, because the last change has gone back already").hint(
-                "to go further back, apply the earlier settings, or install the earlier version on each machine",
-            ));
+        let last = kind(record).clone().ok_or_else(no_rollout)?;
+        // Two rollouts of a kind must not have turns at once.
+        if last.reinstated().is_some_and(Rollout::has_turn) && !last.is_undone() {
+            return Err(Error::new("a machine is catching up with the upgrade before").hint("type the command again"));
         }
-        rollout.cancel();
-        Ok(rollout)
+        last.undoing().ok_or_else(|| {
+            Error::new("nothing was changed, because the last change has gone back already")
+                .hint("to go further back, apply the earlier settings, or install the earlier version on each machine")
+        })
     };
     update(layout, cluster, kind, cancel).await?;
     follow(layout, cluster, kind, true).await
@@ -304,58 +312,14 @@ async fn follow(layout: &Layout, cluster: &Cluster, kind: Kind, is_meant_to_go_b
     loop {
         let mut record = retry(STORE_TIMEOUT, POLL, async || Record::read(layout, cluster).await).await?;
         let rollout = kind(&mut record).take().ok_or_else(no_rollout)?;
-        for (subject, line) in progress(&rollout) {
+        for (subject, line) in progress::lines(&rollout) {
             if shown.insert(subject, line.clone()).as_ref() != Some(&line) {
                 say!("{line}");
             }
         }
         if !rollout.is_active() {
-            return conclude(&rollout, is_meant_to_go_back);
+            return progress::conclude(&rollout, is_meant_to_go_back);
         }
         tokio::time::sleep(POLL).await;
     }
-}
-
-/// Returns lines by their subjects, of which only those with capitals are no machines.
-fn progress(rollout: &Rollout) -> Vec<(String, String)> {
-    let heading = match &rollout.failure {
-        Some(failure) => format!("Going back, because {failure}"),
-        None => "The servers carry this out, even if you interrupt the command.".to_owned(),
-    };
-    let mut lines = vec![("Heading".to_owned(), heading)];
-    // Between a failure and the turn back, the states are of no interest.
-    let entries = rollout.entries.iter().zip(1..).filter(|_| rollout.failure.is_some() == rollout.is_back);
-    for (entry, number) in entries {
-        let state = match (&entry.state, rollout.is_back) {
-            (State::Waiting, _) => continue,
-            (State::Changing, false) => "is changing".to_owned(),
-            (State::Changing, true) => "is going back".to_owned(),
-            (State::Done, false) => "is done".to_owned(),
-            (State::Done, true) => "is as before".to_owned(),
-            (State::Behind(reason), _) => format!("{reason}, and is left for later"),
-            (State::Failed(_), _) => "has failed".to_owned(),
-        };
-        let name = &entry.machine.name;
-        lines.push((name.clone(), format!("[{number}/{}] {name} {state}", rollout.entries.len())));
-    }
-    lines.extend(rollout.waits_for.iter().map(|what| ("Wait".to_owned(), format!("Waiting for {what}"))));
-    lines
-}
-
-fn conclude(rollout: &Rollout, is_meant_to_go_back: bool) -> Result<()> {
-    let hint = "see `keelson logs --machine NAME`, mend the cause, and type the command again";
-    let failed = Vec::from_iter(rollout.entries.iter().filter_map(|entry| match &entry.state {
-        State::Failed(error) => Some(format!("{}: {error}", entry.machine.name)),
-        _ => None,
-    }));
-    if !failed.is_empty() {
-        let what = if rollout.is_back { "go back" } else { "catch up" };
-        return Err(Error::new(format!("these machines have failed to {what}")).listing(failed).hint(hint));
-    }
-    if let Some(failure) = rollout.failure.as_ref().filter(|_| !is_meant_to_go_back) {
-        return Err(Error::new(format!("the cluster has gone back, because {failure}")).hint(hint));
-    }
-    let (done, all) = (rollout.entries.iter().filter(|it| it.state == State::Done).count(), rollout.entries.len());
-    say!("{done} of {all} machines are done.{}", if done < all { " The others catch up when they can." } else { "" });
-    Ok(())
 }

@@ -41,7 +41,7 @@ pub async fn run(layout: &Layout) -> Result<()> {
         if Instant::now() >= list_at {
             // Without the API, the rollout goes on with the machines that it knows.
             if let Ok(machines) = machines::all(layout, &cluster).await {
-                record.rollouts_mut().for_each(|rollout| rollout.update_machines(&machines));
+                record.update_machines(&machines);
             }
             list_at = Instant::now() + LIST_EVERY;
         }
@@ -61,11 +61,8 @@ pub async fn run(layout: &Layout) -> Result<()> {
 
 async fn step(layout: &Layout, record: &mut Record, stalled: Duration) {
     let revision = record.revision;
-    let mut rollouts: Vec<&mut Rollout> = record.rollouts_mut().filter(|rollout| rollout.has_work()).collect();
-    // Settings that are being undone go before an upgrade that waits, since they may be why it waits.
-    let is_undo = |rollout: &Rollout| matches!(rollout.change, Change::Settings { .. }) && rollout.is_active();
-    rollouts.sort_by_key(|rollout| (!rollout.has_turn(), !is_undo(rollout)));
-    for rollout in rollouts {
+    for slot in record.order_of_work() {
+        let Some(rollout) = record.rollout_mut(slot) else { continue };
         let reports = ask(layout, rollout).await;
         rollout.step(&reports, stalled, revision);
         if rollout.is_active() {
@@ -83,7 +80,7 @@ async fn ask(layout: &Layout, rollout: &Rollout) -> Reports {
         let lacks_order = rollout.has_turn() && !report.is_busy && report.last_outcome.turn < rollout.turn;
         // After any other error, the next round or another server delivers it.
         if lacks_order && let Ok(Err(rejection)) = deliver(layout, rollout, machine, &report).await {
-            report.last_outcome = Outcome { turn: rollout.turn, error: Some(rejection) };
+            report.last_outcome = Outcome { turn: rollout.turn, error: Some(rejection), ..Outcome::default() };
         }
         Some((machine.name.clone(), report))
     });
@@ -116,10 +113,8 @@ fn clean_up(layout: &Layout, record: &Record) -> Result<()> {
     if age.is_some_and(|age| age < KEEP_AWAKE) {
         return Ok(());
     }
-    let needed = match record.upgrade.as_ref().filter(|rollout| rollout.has_work()).map(|rollout| &rollout.change) {
-        Some(Change::Upgrade { packages, .. }) => packages.iter().map(|package| package.path(layout)).collect(),
-        _ => Vec::new(),
-    };
+    let upgrades = record.upgrade.iter().flat_map(Rollout::with_earlier).filter(|rollout| rollout.has_work());
+    let needed = Vec::from_iter(upgrades.flat_map(|rollout| rollout.change.packages()).map(|it| it.path(layout)));
     let stored = files::entries(&package::directory(layout));
     stored.iter().filter(|path| !needed.contains(path)).try_for_each(|path| files::remove(path))?;
     if record.rollouts().any(Rollout::has_work) { Ok(()) } else { files::remove(&mark) }

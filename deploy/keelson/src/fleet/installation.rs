@@ -2,6 +2,8 @@
 //!
 //! Where dpkg has installed Keelson, both ways go through dpkg. The previous package is rarely still on the disk, so it is built
 //! again from the installed files.
+//!
+//! The machine keeps the way back from the upgrade before the last one too, because the last one may yet be undone.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -23,8 +25,8 @@ const DPKG_INFO: &str = "/var/lib/dpkg/info";
 const DPKG_TIMEOUT: Duration = Duration::from_secs(300);
 const DPKG_PAUSE: Duration = Duration::from_secs(3);
 const NEW: &str = "new";
-const PREVIOUS: &str = "previous";
-const PREVIOUS_PACKAGE: &str = "previous.deb";
+/// Upgrades take turns in keeping the previous binaries under these names: as a directory, or with `.deb` as a package.
+const PREVIOUS: [&str; 2] = ["previous", "previous-2"];
 const RECORD: &str = "installed.json";
 
 /// This exists from before the first binary is replaced until the previous ones are back.
@@ -35,9 +37,38 @@ struct Installed {
     formats: String,
     /// The stamp of the new `keelson`, once the machine is healthy with it.
     stamp: Option<String>,
+    #[serde(default)]
+    uses_second_name: bool,
+    /// The upgrade that had installed the previous binaries.
+    #[serde(default)]
+    earlier: Option<Box<Installed>>,
 }
 
 impl Installed {
+    /// Returns the record of a new upgrade, with that of the present binaries in it.
+    fn next(layout: &Layout, cluster: &Cluster, upgrade: &str) -> Installed {
+        let (mut last, present) = (Installed::load(layout).ok(), files::stamp(&path_of(cluster, "keelson")));
+        let before_last = last.as_mut().and_then(|last| last.earlier.take());
+        let earlier =
+            last.map(Box::new).into_iter().chain(before_last).find(|it| it.stamp.is_some() && it.stamp == present);
+        let uses_second_name = earlier.as_ref().is_some_and(|earlier| !earlier.uses_second_name);
+        let formats = upgrade::formats(layout, cluster);
+        Installed { upgrade: upgrade.to_owned(), formats, stamp: None, uses_second_name, earlier }
+    }
+
+    /// Returns the paths of the previous binaries' directory and package.
+    fn previous(&self, layout: &Layout) -> (PathBuf, PathBuf) {
+        let directory = fleet::path(layout, PREVIOUS[usize::from(self.uses_second_name)]);
+        (directory.clone(), directory.with_added_extension("deb"))
+    }
+
+    /// Leaves the machine with the record from before this upgrade.
+    fn save_earlier(&self, layout: &Layout) -> Result<()> {
+        self.earlier
+            .as_ref()
+            .map_or_else(|| files::remove(&fleet::path(layout, RECORD)), |earlier| earlier.save(layout))
+    }
+
     fn load(layout: &Layout) -> Result<Installed> {
         files::json(&fleet::path(layout, RECORD)).ok_or_else(|| Error::new("the machine has kept no earlier binaries"))
     }
@@ -87,8 +118,8 @@ pub async fn run(command: &mut Command) -> Result<String> {
 
 /// Unpacks and tries the new binaries, and keeps the present ones. Nothing that runs is changed.
 pub async fn prepare(layout: &Layout, cluster: &Cluster, upgrade: &str, package: &Package) -> Result<()> {
-    [RECORD, NEW, PREVIOUS, PREVIOUS_PACKAGE].iter().try_for_each(|name| files::remove(&fleet::path(layout, name)))?;
-    let (new, previous) = (fleet::path(layout, NEW), fleet::path(layout, PREVIOUS));
+    let new = fleet::path(layout, NEW);
+    files::remove(&new)?;
     package.unpack(layout, &new)?;
     for name in package::binaries().filter(|name| !cluster.is_witness || ["keelson", "raftstore"].contains(name)) {
         // The new `keelson` must be able to resume this job after a power cut.
@@ -96,8 +127,17 @@ pub async fn prepare(layout: &Layout, cluster: &Cluster, upgrade: &str, package:
         let tried = run(Command::new(new.join(name)).args(arguments).env("CNI_COMMAND", "VERSION")).await;
         tried.map_err(|error| Error::tried("use the package", error))?;
     }
+    keep_present(layout, cluster, upgrade).await
+}
+
+async fn keep_present(layout: &Layout, cluster: &Cluster, upgrade: &str) -> Result<()> {
+    let installed = Installed::next(layout, cluster, upgrade);
+    let (previous, previous_package) = installed.previous(layout);
+    // No record may name the files while they are replaced.
+    installed.save_earlier(layout)?;
+    [&previous, &previous_package].into_iter().try_for_each(|path| files::remove(path))?;
     if platform(cluster).is_debian {
-        repack(&previous, &fleet::path(layout, PREVIOUS_PACKAGE)).await?;
+        repack(&previous, &previous_package).await?;
     } else {
         for name in package::binaries() {
             let candidates = [upgrade::last_good(layout, name), path_of(cluster, name)];
@@ -106,7 +146,7 @@ pub async fn prepare(layout: &Layout, cluster: &Cluster, upgrade: &str, package:
             }
         }
     }
-    Installed { upgrade: upgrade.to_owned(), formats: upgrade::formats(layout, cluster), stamp: None }.save(layout)
+    installed.save(layout)
 }
 
 pub async fn install(layout: &Layout, cluster: &Cluster, package: &Package) -> Result<()> {
@@ -121,13 +161,17 @@ pub fn confirm(layout: &Layout, cluster: &Cluster) -> Result<()> {
 pub async fn reinstall_previous(layout: &Layout, cluster: &Cluster) -> Result<()> {
     let installed = Installed::load(layout)?;
     upgrade::require_formats(layout, cluster, &installed.formats)?;
+    let (previous, previous_package) = installed.previous(layout);
     Installed { stamp: None, ..installed }.save(layout)?;
-    replace(cluster, &fleet::path(layout, PREVIOUS_PACKAGE), &fleet::path(layout, PREVIOUS)).await
+    replace(cluster, &previous_package, &previous).await
 }
 
 /// Notes that the machine is healthy with the previous binaries.
-pub fn forget(layout: &Layout) -> Result<()> {
-    files::remove(&fleet::path(layout, RECORD))
+pub fn forget(layout: &Layout, cluster: &Cluster) -> Result<()> {
+    let mut installed = Installed::load(layout)?;
+    // dpkg and a copy give the same binaries another stamp.
+    installed.earlier.iter_mut().for_each(|earlier| earlier.stamp = files::stamp(&path_of(cluster, "keelson")));
+    installed.save_earlier(layout)
 }
 
 /// Removes what only a running job needs. A server keeps its packages for other machines.
@@ -199,4 +243,42 @@ async fn repack(tree: &Path, package: &Path) -> Result<()> {
     run(Command::new("dpkg-deb").args(["-Znone", "--root-owner-group", "--build"]).args([tree, package])).await?;
     files::sync(package)?;
     files::remove(tree)
+}
+
+#[cfg(test)]
+mod tests {
+    use keelson_supervisor::cluster::Network;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn attempts_that_go_back_leave_the_way_back_from_the_upgrade_before() -> Result<()> {
+        let root = tempfile::tempdir().expect("a directory");
+        let (layout, cluster) =
+            (&Layout::new(root.path()), &Cluster::new(1, Network::Host, 1, 1, root.path().join("bin")));
+        let keelson = path_of(cluster, "keelson");
+        let go_back = async || {
+            reinstall_previous(layout, cluster).await?;
+            forget(layout, cluster)?;
+            Ok::<_, Error>((files::text(&keelson)?, current(layout, cluster)))
+        };
+        files::write(&keelson, b"first", 0o755)?;
+        for (upgrade, comes_up, stays) in
+            [("a", true, true), ("b", true, true), ("c", false, false), ("d", true, false)]
+        {
+            // A power cut has the step repeated.
+            for _ in 0..2 {
+                keep_present(layout, cluster, upgrade).await?;
+            }
+            files::write(&keelson, upgrade.as_bytes(), 0o755)?;
+            if comes_up {
+                confirm(layout, cluster)?;
+            }
+            if !stays {
+                assert_eq!(go_back().await?, ("b".to_owned(), Some(("b".to_owned(), true))));
+            }
+        }
+        assert_eq!(go_back().await?, ("a".to_owned(), None));
+        Ok(())
+    }
 }

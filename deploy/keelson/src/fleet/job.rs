@@ -1,4 +1,4 @@
-//! Carries out one order on this machine, and undoes the change if the machine does not become healthy.
+//! Carries out one order on this machine, and undoes the change if it fails its [`probation`].
 //!
 //! The job's file says how far it has come. After a power cut the supervisor starts the job again, and it repeats its last step.
 
@@ -9,8 +9,9 @@ use keelson_supervisor::{files, machine, manifests};
 use serde::{Deserialize, Serialize};
 use tokio::process::Command;
 
+use super::baseline::Baseline;
 use super::protocol::{Action, Order, Outcome};
-use super::{installation, readiness};
+use super::{installation, probation};
 use crate::config::{self, shared};
 
 /// A change that is interrupted this often may be what brings the machine down.
@@ -26,6 +27,12 @@ struct Job {
     undo: Option<Action>,
     /// Why the change is being undone.
     failure: Option<String>,
+    /// How the pods fared before the change. A change that undoes another has none.
+    #[serde(default)]
+    baseline: Option<Baseline>,
+    /// The upgrade that going back takes away. A repeated step must not take away the one before it too.
+    #[serde(default)]
+    upgrade: Option<String>,
 }
 
 impl Job {
@@ -43,12 +50,17 @@ pub fn last_outcome(layout: &Layout) -> Outcome {
 }
 
 /// Starts a job, unless the order is outdated or another server has delivered it.
-pub fn accept(layout: &Layout, order: Order) -> Result<()> {
+pub fn accept(layout: &Layout, cluster: &Cluster, order: Order) -> Result<()> {
     let _alone = files::lock(&fleet::path(layout, LOCK))?;
     if is_pending(layout) || order.turn <= last_outcome(layout).turn {
         return Ok(());
     }
-    Job { order, attempts: 0, undo: None, failure: None }.save(layout)?;
+    let upgrade = match &order.action {
+        Action::Install { upgrade, .. } => Some(upgrade.clone()),
+        Action::Uninstall => installation::current(layout, cluster).map(|(upgrade, _)| upgrade),
+        Action::Configure { .. } => None,
+    };
+    Job { order, attempts: 0, undo: None, failure: None, baseline: None, upgrade }.save(layout)?;
     Task::Apply.start(layout)
 }
 
@@ -68,22 +80,28 @@ pub async fn run(layout: &Layout) -> Result<()> {
     let file = Task::Apply.file(layout);
     // A damaged job is dropped, and the servers deliver its order again.
     let job: Option<Job> = files::json_or_default(&file)?;
+    let cluster = Cluster::demand(layout)?;
     if let Some(mut job) = job.filter(|job| job.order.turn > last_outcome(layout).turn) {
-        let cluster = Cluster::demand(layout)?;
         let error = carry_out(layout, &cluster, &mut job).await.err().map(|error| error.to_string());
         say!("This machine's step of a rollout has ended: {}", error.as_deref().unwrap_or("it is healthy"));
-        let outcome = serde_json::to_vec(&Outcome { turn: job.order.turn, error }).expect("texts are always JSON");
+        let had_no_pods = job.baseline.is_some_and(|baseline| !baseline.has_pods());
+        let outcome = Outcome { turn: job.order.turn, error, had_no_pods };
+        let outcome = serde_json::to_vec(&outcome).expect("texts are always JSON");
         // On a full disk, there is room for the outcome only after the clean-up.
         let save = || files::write(&fleet::path(layout, OUTCOME), &outcome, 0o600);
         let saved = save();
         installation::clean_up(layout, &cluster)?;
         saved.or_else(|_| save())?;
     }
+    probation::end(layout, &cluster)?;
     files::remove(&file)
 }
 
 async fn carry_out(layout: &Layout, cluster: &Cluster, job: &mut Job) -> Result<()> {
     if job.undo.is_none() {
+        if !job.order.action.is_undo() {
+            job.baseline = Some(probation::begin(layout, cluster).await?);
+        }
         job.undo = prepare(layout, cluster, &job.order.action).await?;
     }
     let failure = match job.failure.clone() {
@@ -97,7 +115,7 @@ async fn carry_out(layout: &Layout, cluster: &Cluster, job: &mut Job) -> Result<
     // A full disk must not keep the change from being undone.
     let _ = job.save(layout);
     if let Some(undo) = &job.undo
-        && let Err(error) = perform(layout, cluster, undo).await
+        && let Err(error) = perform(layout, cluster, job, undo).await
     {
         return Err(Error::new(format!("{failure}; and after going back: {error}")));
     }
@@ -110,7 +128,7 @@ async fn attempt(layout: &Layout, cluster: &Cluster, job: &mut Job) -> Result<()
         return Err(Error::new(format!("the change was interrupted {MAX_ATTEMPTS} times")));
     }
     job.save(layout)?;
-    perform(layout, cluster, &job.order.action).await
+    perform(layout, cluster, job, &job.order.action).await
 }
 
 /// Does what can fail without a change to the machine, and returns the way back.
@@ -129,18 +147,20 @@ async fn prepare(layout: &Layout, cluster: &Cluster, action: &Action) -> Result<
     }
 }
 
-async fn perform(layout: &Layout, cluster: &Cluster, action: &Action) -> Result<()> {
+async fn perform(layout: &Layout, cluster: &Cluster, job: &Job, action: &Action) -> Result<()> {
+    let baseline = job.baseline.as_ref().filter(|_| !action.is_undo());
+    let is_installed = |(upgrade, _): (String, bool)| job.upgrade.as_ref().is_none_or(|own| *own == upgrade);
     match action {
         Action::Install { package, .. } => {
             installation::install(layout, cluster, package).await?;
-            restart(layout, cluster, "upgrade").await?;
+            restart(layout, cluster, "upgrade", baseline).await?;
             installation::confirm(layout, cluster)
         }
-        Action::Uninstall if installation::current(layout, cluster).is_none() => Ok(()),
+        Action::Uninstall if !installation::current(layout, cluster).is_some_and(is_installed) => Ok(()),
         Action::Uninstall => {
             installation::reinstall_previous(layout, cluster).await?;
-            restart(layout, cluster, "upgrade").await?;
-            installation::forget(layout)
+            restart(layout, cluster, "upgrade", baseline).await?;
+            installation::forget(layout, cluster)
         }
         Action::Configure { bundle, is_undo } => {
             shared::install(layout, bundle.as_ref())?;
@@ -148,17 +168,17 @@ async fn perform(layout: &Layout, cluster: &Cluster, action: &Action) -> Result<
                 let _alone = files::lock(&layout.configuration())?;
                 config::store_without_fallback(layout, &mut Cluster::demand(layout)?)?;
             }
-            restart(layout, cluster, "up").await
+            restart(layout, cluster, "up", baseline).await
         }
     }
 }
 
 /// Runs the command that a person would type on this machine, and waits for the machine to be healthy.
-async fn restart(layout: &Layout, cluster: &Cluster, subcommand: &str) -> Result<()> {
+async fn restart(layout: &Layout, cluster: &Cluster, subcommand: &str, baseline: Option<&Baseline>) -> Result<()> {
     let installed = installation::path_of(cluster, "keelson");
     let keelson = if installed.exists() { installed } else { machine::this_binary()? };
     let mut command = Command::new(keelson);
     command.arg(subcommand).arg("--root").arg(layout.root()).arg("--binaries").arg(&cluster.binaries);
     installation::run(command.env_remove("SUDO_USER")).await?;
-    readiness::wait_until_steady(layout).await
+    probation::pass(layout, cluster, baseline).await
 }

@@ -5,6 +5,7 @@
 //! So no server is special, and each can be upgraded or lose its power. A machine carries out its order as a [`job`] of its own,
 //! and undoes a failed change without anybody's help, because the change may have broken the store or the network.
 
+mod baseline;
 pub mod commands;
 mod coordinator;
 mod installation;
@@ -13,6 +14,8 @@ pub mod machines;
 pub mod overview;
 mod package;
 mod plan;
+mod probation;
+mod progress;
 pub mod protocol;
 pub mod query;
 mod readiness;

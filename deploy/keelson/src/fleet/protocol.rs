@@ -82,10 +82,19 @@ pub enum Action {
     },
 }
 
+impl Action {
+    pub fn is_undo(&self) -> bool {
+        matches!(self, Action::Uninstall | Action::Configure { is_undo: true, .. })
+    }
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Outcome {
     pub turn: i64,
     pub error: Option<String>,
+    /// The change has yet to show what it does to pods.
+    #[serde(default)]
+    pub had_no_pods: bool,
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]

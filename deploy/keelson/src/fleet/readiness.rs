@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Node;
 use keelson_cli::remote::{Options, Remote};
-use keelson_cli::{Error, Result, in_time, retry};
+use keelson_cli::{Error, Result, in_time};
 use keelson_supervisor::cluster::{Cluster, Layout, Part};
 use keelson_supervisor::store::Access;
 use keelson_supervisor::{api, machine, plan};
@@ -12,9 +12,6 @@ use keelson_supervisor::{api, machine, plan};
 use crate::host::health;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
-const HEALTHY_WITHIN: Duration = Duration::from_secs(90);
-const STEADY_FOR: Duration = Duration::from_secs(5);
-const PAUSE: Duration = Duration::from_millis(500);
 
 /// Returns the IDs of the machine's processes if it is healthy.
 pub async fn check(layout: &Layout) -> Result<Vec<i32>> {
@@ -40,14 +37,4 @@ pub async fn check(layout: &Layout) -> Result<Vec<i32>> {
         }
     }
     Ok(pids)
-}
-
-/// Waits until the machine is healthy twice with the same processes, because one may fail only at its first real work.
-pub async fn wait_until_steady(layout: &Layout) -> Result<()> {
-    let attempt = async || {
-        let before = check(layout).await?;
-        tokio::time::sleep(STEADY_FOR).await;
-        if check(layout).await? == before { Ok(()) } else { Err(Error::new("a process keeps restarting")) }
-    };
-    retry(HEALTHY_WITHIN, PAUSE, attempt).await
 }

@@ -11,7 +11,7 @@ use keelson_supervisor::keys::sealing_secret;
 use keelson_supervisor::store::{SealedKey, key};
 use serde::{Deserialize, Serialize};
 
-use super::machines::Role;
+use super::machines::{Machine, Role};
 use super::plan::Rollout;
 use crate::config::shared::{self, Bundle, OptOut, Settings};
 
@@ -28,6 +28,18 @@ pub struct Record {
     #[serde(skip)]
     pub revision: i64,
 }
+
+/// Names one of the rollouts of a record that may have work.
+#[derive(Clone, Copy)]
+pub enum Slot {
+    Upgrade,
+    /// The upgrade before one that has gone back.
+    EarlierUpgrade,
+    Settings,
+}
+
+/// The upgrades come first, because settings may need the new version.
+const SLOTS: [Slot; 3] = [Slot::Upgrade, Slot::EarlierUpgrade, Slot::Settings];
 
 impl Record {
     pub async fn read(layout: &Layout, cluster: &Cluster) -> Result<Record> {
@@ -46,13 +58,38 @@ impl Record {
         Ok(ROLLOUTS.write(layout, &sealing_secret(layout)?, self, self.revision).await?.is_some())
     }
 
-    /// The upgrade comes first, because settings may need the new version.
     pub fn rollouts(&self) -> impl Iterator<Item = &Rollout> {
-        self.upgrade.iter().chain(&self.settings)
+        SLOTS.into_iter().filter_map(|slot| self.rollout(slot))
     }
 
-    pub fn rollouts_mut(&mut self) -> impl Iterator<Item = &mut Rollout> {
-        self.upgrade.iter_mut().chain(&mut self.settings)
+    fn rollout(&self, slot: Slot) -> Option<&Rollout> {
+        match slot {
+            Slot::Upgrade => self.upgrade.as_ref(),
+            Slot::EarlierUpgrade => self.upgrade.as_ref()?.reinstated(),
+            Slot::Settings => self.settings.as_ref(),
+        }
+    }
+
+    pub fn rollout_mut(&mut self, slot: Slot) -> Option<&mut Rollout> {
+        match slot {
+            Slot::Upgrade => self.upgrade.as_mut(),
+            Slot::EarlierUpgrade => self.upgrade.as_mut()?.earlier.as_deref_mut(),
+            Slot::Settings => self.settings.as_mut(),
+        }
+    }
+
+    /// Returns the rollouts that have work, in the order in which they may take a step.
+    pub fn order_of_work(&self) -> Vec<Slot> {
+        let mut all = Vec::from_iter(SLOTS.into_iter().filter_map(|slot| Some((slot, self.rollout(slot)?))));
+        all.retain(|(_, rollout)| rollout.has_work());
+        // Settings that are being undone go before an upgrade that waits, since they may be why it waits.
+        let is_undo = |slot: Slot, rollout: &Rollout| matches!(slot, Slot::Settings) && rollout.is_active();
+        all.sort_by_key(|(slot, rollout)| (!rollout.has_turn(), !is_undo(*slot, rollout)));
+        all.into_iter().map(|(slot, _)| slot).collect()
+    }
+
+    pub fn update_machines(&mut self, machines: &[Machine]) {
+        self.upgrade.iter_mut().chain(&mut self.settings).for_each(|rollout| rollout.update_machines(machines));
     }
 
     pub fn settings_revision(&self) -> Option<&String> {

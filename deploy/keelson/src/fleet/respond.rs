@@ -93,7 +93,7 @@ fn require_consent(layout: &Layout, cluster: &Cluster, what: OptOut) -> Result<(
 fn apply(layout: &Layout, cluster: &Cluster, order: Order) -> Result<()> {
     let what = if matches!(order.action, Action::Configure { .. }) { OptOut::Settings } else { OptOut::Upgrades };
     require_consent(layout, cluster, what)?;
-    job::accept(layout, order)
+    job::accept(layout, cluster, order)
 }
 
 async fn receive(layout: &Layout, caller: &mut Connection, package: &Package) -> Result<Transfer> {

@@ -62,9 +62,9 @@ async fn run(agreed: &mut Agreed<'_>) -> Result<()> {
                 progress.step("Replacing the local backups", erasure::erase_other_keys(layout, &key)).await?;
             say!("\nAll Secrets are encrypted with the key {}. Take a new backup.", current.name);
             say!(
-                "Earlier backups and store snapshots still hold the Secrets as they were. That includes the backup of"
+                "Earlier backups and store snapshots still hold the Secrets as they were. That includes the backups of"
             );
-            say!("the last upgrade, in {} on each server.", layout.state().join("programs/previous").display());
+            say!("the last upgrades, below {} on each server.", layout.state().join("programs").display());
             remaining.iter().for_each(|copy| say!("  Also: {copy}"));
             return Ok(());
         }

@@ -1,7 +1,8 @@
 //! The binaries from before an upgrade, which a package manager has removed by the time that anybody asks for them.
 //!
 //! `programs/current` has hard links to those that last came up well, which costs nothing. Where no link can be made, or the version
-//! made none, they are copied from the running processes. `programs/previous` is what `--back` runs.
+//! made none, they are copied from the running processes. `programs/previous` is what `--back` runs, and the newest of the
+//! [`generations`].
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -13,14 +14,20 @@ use keelson_supervisor::plan::{self, Facts, gateway};
 use keelson_supervisor::processes::{Record, supervisor};
 use keelson_supervisor::{files, keys, machine};
 
+use super::generations;
+
 /// Files in `previous`. The first: an upgrade has begun and not ended well, so what runs is nothing to go back to.
 const UNDER_WAY: &str = "under-way";
 const RETURNED: &str = "returned";
 const FORMATS: &str = "formats";
 const BACKUP: &str = "cluster.backup";
 
+fn programs(layout: &Layout) -> PathBuf {
+    layout.state().join("programs")
+}
+
 fn path_of(layout: &Layout, name: &str) -> PathBuf {
-    layout.state().join("programs").join(name)
+    programs(layout).join(name)
 }
 
 fn previous(layout: &Layout, file: &str) -> PathBuf {
@@ -63,6 +70,9 @@ pub fn remember(layout: &Layout, cluster: &Cluster) -> Result<()> {
         // Fails on another file system or a full one.
         let _ = std::fs::create_dir_all(&current)
             .and_then(|()| std::fs::hard_link(file.canonicalize()?, current.join(name)));
+    }
+    if previous(layout, UNDER_WAY).exists() {
+        generations::settle(&programs(layout), &to_run(cluster))?;
     }
     files::remove(&previous(layout, UNDER_WAY))
 }
@@ -113,8 +123,7 @@ pub async fn keep_old(layout: &Layout, cluster: &Cluster, facts: &Facts) -> Resu
     }
     files::write(&draft.join(FORMATS), formats(layout, cluster).as_bytes(), 0o644)?;
     files::write(&draft.join(UNDER_WAY), b"", 0o644)?;
-    files::remove(&kept)?;
-    files::rename(&draft, &kept)?;
+    generations::push(&programs(layout), &draft)?;
     say!("The binaries are new. `keelson upgrade --back` returns to the old ones in {}.", kept.display());
     Ok(())
 }
@@ -228,6 +237,45 @@ mod tests {
             files::write(&previous(&layout, "keelson"), script.as_bytes(), 0o755)?;
             assert_eq!(go_back(&layout, &cluster).is_ok(), is_allowed);
         }
+        Ok(())
+    }
+
+    #[tokio::test]
+    async fn a_return_to_earlier_binaries_brings_back_what_was_kept_then() -> Result<()> {
+        let root = tempfile::tempdir().expect("a directory");
+        let layout = Layout::new(root.path());
+        let cluster = Cluster::new(1, Network::Host, 1, 1, root.path().join("bin"));
+        let facts = Facts { host_address: [192, 0, 2, 1].into(), containerd: "containerd".into() };
+        // Each step has the version that is installed, whether it comes up, and the step whose backup is kept afterwards.
+        let steps = [
+            ("1", true, None),
+            ("undone", true, Some(1)),
+            ("1", true, Some(1)),
+            ("2", true, Some(3)),
+            ("broken", false, Some(4)),
+            ("2", true, Some(3)),
+            ("harmful", true, Some(6)),
+            ("2", true, Some(3)),
+        ];
+        for (step, (version, comes_up, expected)) in steps.into_iter().enumerate() {
+            for name in COMPONENTS.into_iter().chain([gateway::NAME]) {
+                files::write(&cluster.binaries.join(name), version.as_bytes(), 0o755)?;
+            }
+            keep_old(&layout, &cluster, &facts).await?;
+            if step > 0 && !backup(&layout).exists() {
+                files::write(&backup(&layout), step.to_string().as_bytes(), 0o600)?;
+            }
+            if comes_up {
+                remember(&layout, &cluster)?;
+                // The test's own binary may be on another file system.
+                let (this, link) = (machine::this_binary()?, last_good(&layout, "keelson"));
+                files::remove(&link)?;
+                std::os::unix::fs::symlink(this, link).expect("a link");
+            }
+            assert_eq!(files::text(&backup(&layout)).ok(), expected.map(|step: usize| step.to_string()), "step {step}");
+        }
+        assert_eq!(files::text(&previous(&layout, "apiserver"))?, "1");
+        assert_eq!(files::names(&programs(&layout)), ["current", "previous"]);
         Ok(())
     }
 

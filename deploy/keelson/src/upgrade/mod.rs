@@ -4,6 +4,7 @@
 //! replaces one process after the other ([`rolling`]). What is left to do is read from the processes themselves, so an upgrade that
 //! was cut short goes on with the next `up`.
 
+mod generations;
 mod kept;
 mod rolling;
 

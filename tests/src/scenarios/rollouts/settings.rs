@@ -2,7 +2,7 @@
 
 use super::{pod_limits, write};
 use crate::harness::{Fleet, Machine, Result, eventually, program};
-use crate::scenarios::machines::{refused, until};
+use crate::scenarios::machines::{create, deployment, load_image, refused, until};
 use crate::scenarios::operations::{assert_refused, path};
 
 const TOKEN: &str = "a-token-for-servers-only";
@@ -50,14 +50,39 @@ pub fn story(_: &Fleet, [alpha, beta, worker]: &mut [Machine; 3]) -> Result<()> 
     refused(apply(alpha, mistake, &["--prune"]), "gone back, because worker");
     until(1, "alpha=50 beta=70 worker=50", || pod_limits(alpha))?;
     assert_eq!(shop()?, first_shop, "a rollout that goes back deletes nothing");
-    refused(alpha.keelson("config", &["undo"]), "has gone back already");
+    no_pod_pays_for_a_threshold(alpha, beta, worker)?;
 
     apply(alpha, &SETTINGS.replace("50", "60"), &["--prune"])?;
     until(0, "shop", || alpha.kubectl("get namespaces"))?;
     beta.keelson("config", &["export", &path(beta, "exported")])?;
     assert!(std::fs::read_to_string(path(beta, "exported/config.yaml"))?.contains("max-pods: 60"));
+    refused(apply(alpha, "nodeagent: {max-pods: 0}", &[]), "the node alpha has no allocatable pods");
     beta.keelson("config", &["undo"])?;
-    until(1, "alpha=50 beta=70 worker=50", || pod_limits(alpha))
+    until(1, "alpha=50 beta=70 worker=50", || pod_limits(alpha))?;
+    refused(alpha.keelson("config", &["undo"]), "has gone back already");
+    Ok(())
+}
+
+/// Only the worker takes the threshold, and the pod that it would evict.
+fn no_pod_pays_for_a_threshold(alpha: &Machine, beta: &Machine, worker: &Machine) -> Result<()> {
+    for server in [alpha, beta] {
+        write(
+            server,
+            "etc/keelson/config.yaml.d/own.yaml",
+            "nodeagent: {eviction-soft: null, eviction-soft-grace-period: null}",
+        )?;
+    }
+    load_image(worker)?;
+    let mut web = deployment(1);
+    web["spec"]["template"]["spec"]["nodeName"] = "worker".into();
+    create(alpha, &web)?;
+    alpha.kubectl("rollout status deployment web --timeout=120s")?;
+    let pods = || alpha.kubectl("get pods --output=jsonpath={..containerID}{..phase}");
+    let before = pods()?;
+    let typo = "nodeagent: {eviction-soft: memory.available<900000Gi, eviction-soft-grace-period: memory.available=0s}";
+    refused(apply(alpha, typo, &["--prune"]), "the node worker has MemoryPressure");
+    assert_eq!(pods()?, before);
+    Ok(())
 }
 
 fn from_a_kubeconfig(server: &Machine) -> Result<()> {

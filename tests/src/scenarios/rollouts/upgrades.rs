@@ -1,8 +1,10 @@
-//! A broken package stops at the first machine. A good one reaches all, also one that was off or had opted out, and can be undone.
+//! A broken package stops at the first machine. A good one reaches all, also one that was off or had opted out, and can be undone,
+//! whatever has failed since.
 
 use super::{Release, install, own_keelson, set_up, write};
 use crate::harness::{Fleet, Machine, Result};
 use crate::scenarios::machines::{refused, until};
+use crate::scenarios::operations::path;
 
 pub fn story(fleet: &Fleet, [alpha, witness, worker]: &mut [Machine; 3]) -> Result<()> {
     set_up(alpha, "up")?;
@@ -24,6 +26,10 @@ pub fn story(fleet: &Fleet, [alpha, witness, worker]: &mut [Machine; 3]) -> Resu
     worker.power_cut()?;
     assert!(upgrade(&release.pack(None)?)?.contains("worker does not respond"));
     assert!(release.runs_on(alpha)? && release.runs_on(witness)?);
+    let backup = || alpha.shell(&format!("cksum {}", path(alpha, "var/lib/keelson/programs/previous/cluster.backup")));
+    let before = backup()?;
+    refused(upgrade(&release.pack(Some("apiserver"))?), "the new apiserver does not come up");
+    assert_eq!(backup()?, before);
     fleet.boot(worker)?;
     worker.shell(&own_keelson(worker, "up"))?;
     until(1, "worker, which has opted out", status)?;

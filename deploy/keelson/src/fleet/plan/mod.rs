@@ -1,8 +1,10 @@
 //! Decides the next step of a rollout from what the machines report. Nothing here does I/O.
 //!
-//! Machines change in turns: a server or a witness alone, the first worker alone, and the other workers in batches. A failure
-//! turns the rollout back. A worker that is off is left behind, and has its turn when it returns, even after the rollout's end.
+//! Machines change in turns: a server or a witness alone, workers alone until one has run pods with the change, and the other
+//! workers in batches. A failure turns the rollout back. A worker that is off is left behind, and has its turn when it returns, even
+//! after the rollout's end.
 
+mod succession;
 #[cfg(test)]
 mod tests;
 
@@ -39,6 +41,15 @@ pub enum Change {
     },
 }
 
+impl Change {
+    pub fn packages(&self) -> &[Package] {
+        match self {
+            Change::Upgrade { packages, .. } => packages,
+            Change::Settings { .. } => &[],
+        }
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum State {
     Waiting,
@@ -70,6 +81,18 @@ pub struct Rollout {
     pub is_finished: bool,
     /// What holds the rollout up, for people to read.
     pub waits_for: Option<String>,
+    /// A worker has come through its turn, and had pods to show that with.
+    #[serde(default)]
+    pub is_proven: bool,
+    /// The rollout has once reached its end without a failure.
+    #[serde(default)]
+    pub was_complete: bool,
+    /// The last change that had worked before this one. It is in force again when this one has gone back.
+    #[serde(default)]
+    pub earlier: Option<Box<Rollout>>,
+    /// The IDs of upgrades that went back while a machine was away, which may still have one of them.
+    #[serde(default)]
+    pub abandoned: Vec<String>,
 }
 
 /// The reports of the machines that have responded, by name.
@@ -83,7 +106,22 @@ impl Rollout {
     pub fn new(change: Change, batch: usize, machines: Vec<Machine>) -> Rollout {
         let entries =
             machines.into_iter().map(|machine| Entry { machine, state: State::Waiting, turn: None }).collect();
-        Rollout { change, batch, entries, turn: 0, failure: None, is_back: false, is_finished: false, waits_for: None }
+        let (turn, failure, is_back, is_finished, waits_for, is_proven, was_complete, earlier, abandoned) =
+            Default::default();
+        Rollout {
+            change,
+            batch,
+            entries,
+            turn,
+            failure,
+            is_back,
+            is_finished,
+            waits_for,
+            is_proven,
+            was_complete,
+            earlier,
+            abandoned,
+        }
     }
 
     fn is_upgrade(&self) -> bool {
@@ -141,6 +179,7 @@ impl Rollout {
 
     /// Takes up the cluster's present machines. One that joins after an upgrade keeps the version that it was given.
     pub fn update_machines(&mut self, machines: &[Machine]) {
+        self.earlier.iter_mut().for_each(|earlier| earlier.update_machines(machines));
         let mut known: BTreeMap<_, _> = self.entries.drain(..).map(|it| (it.machine.name.clone(), it)).collect();
         for machine in machines.iter().cloned() {
             let may_differ = |old: &Entry| !self.is_upgrade() && old.machine.epoch != machine.epoch;
@@ -195,7 +234,7 @@ impl Rollout {
         if self.has_turn() {
             self.follow_turn(reports, stalled);
         } else if self.failure.is_some() && !self.is_back {
-            self.is_back = true;
+            (self.is_back, self.is_proven) = (true, false);
             self.forget_progress();
         } else {
             self.begin_turn(reports, stalled, revision);
@@ -212,10 +251,19 @@ impl Rollout {
     fn follow_turn(&mut self, reports: &Reports, stalled: Duration) {
         for index in 0..self.entries.len() {
             let Entry { machine, state: State::Changing, .. } = &self.entries[index] else { continue };
-            let name = machine.name.clone();
+            let (name, is_worker) = (machine.name.clone(), !machine.is_voter());
             let state = match reports.get(&name) {
-                Some(Report { is_busy: false, last_outcome: outcome, .. }) if outcome.turn == self.turn => {
-                    outcome.error.as_deref().map_or(State::Done, |error| State::Failed(shortened(error)))
+                Some(report @ Report { is_busy: false, last_outcome: outcome, .. }) if outcome.turn == self.turn => {
+                    self.is_proven |= is_worker && outcome.error.is_none() && !outcome.had_no_pods;
+                    match &outcome.error {
+                        Some(error) => State::Failed(shortened(error)),
+                        // The machine has taken an abandoned upgrade away, and this one was beneath it.
+                        None if self.is_back && self.is_upgrade() && !self.is_reached(report) => {
+                            self.entries[index].state = self.pending_state();
+                            continue;
+                        }
+                        None => State::Done,
+                    }
                 }
                 Some(_) if stalled > TURN_TIMEOUT => State::Behind("has not finished its step in time".to_owned()),
                 Some(_) => continue,
@@ -242,9 +290,8 @@ impl Rollout {
             }
         }
         let is_voter = |index: &usize| self.entries[*index].machine.is_voter();
-        let is_proven = self.entries.iter().any(|entry| !entry.machine.is_voter() && entry.state == State::Done);
         let workers = next.iter().take_while(|index| !is_voter(index)).count();
-        next.truncate(if is_proven { workers.clamp(1, self.batch) } else { 1 });
+        next.truncate(if self.is_proven { workers.clamp(1, self.batch) } else { 1 });
         let needs_servers = next.iter().any(is_voter) || !self.is_finished && !self.is_back;
         if needs_servers && !self.check_health(reports, stalled) {
             return;
@@ -254,6 +301,7 @@ impl Rollout {
             self.turn = revision;
         }
         self.is_finished |= next.is_empty() && self.pending().is_empty();
+        self.was_complete |= self.is_finished && !self.is_back;
     }
 
     /// Returns the new state of a pending machine that needs no turn, or cannot have one now.
@@ -278,10 +326,13 @@ impl Rollout {
 
     pub fn is_reached(&self, report: &Report) -> bool {
         let Change::Upgrade { id, packages } = &self.change else { return report.settings.as_ref() == self.settings() };
-        let installed = report.upgrade.as_ref().filter(|(upgrade, _)| upgrade == id);
         if self.is_back {
-            return installed.is_none();
+            return report
+                .upgrade
+                .as_ref()
+                .is_none_or(|(upgrade, _)| upgrade != id && !self.abandoned.contains(upgrade));
         }
+        let installed = report.upgrade.as_ref().filter(|(upgrade, _)| upgrade == id);
         let is_this_version = |package: &Package| match &report.commit {
             Some(commit) => package.version.ends_with(commit),
             None => package.version == report.version,

@@ -12,6 +12,9 @@ struct Simulation {
     off: Vec<String>,
     /// The machine on which the change fails.
     broken: String,
+    without_pods: Vec<String>,
+    /// The upgrades that each machine has, one on top of the other.
+    installed: BTreeMap<String, Vec<String>>,
     turns: Vec<String>,
     revision: i64,
     stalled: Duration,
@@ -23,7 +26,11 @@ fn machine(name: char) -> Machine {
 }
 
 fn upgrade() -> Change {
-    Change::Upgrade { id: "new".into(), packages: vec![Package { version: "1.0.0".into(), ..Package::default() }] }
+    upgrade_to("new")
+}
+
+fn upgrade_to(id: &str) -> Change {
+    Change::Upgrade { id: id.into(), packages: vec![Package { version: "1.0.0".into(), ..Package::default() }] }
 }
 
 fn settings() -> Change {
@@ -38,6 +45,8 @@ impl Simulation {
             rollout: Rollout::new(change, 2, machines),
             off: Vec::new(),
             broken: String::new(),
+            without_pods: Vec::new(),
+            installed: BTreeMap::new(),
             turns: Vec::new(),
             revision: 0,
             stalled: Duration::ZERO,
@@ -48,23 +57,51 @@ impl Simulation {
         self.reports.entry(name.to_owned()).or_default()
     }
 
+    fn begin(&mut self, change: Change) {
+        let machines = self.rollout.entries.iter().map(|entry| entry.machine.clone()).collect();
+        self.rollout = Rollout::new(change, 2, machines).after(Some(&self.rollout));
+    }
+
+    /// Returns what the machines have, in their order.
+    fn versions(&self) -> String {
+        Vec::from_iter(self.reports.values().map(|report| report.upgrade.as_ref().map_or("0", |(id, _)| id))).concat()
+    }
+
     /// Each step takes a minute.
     fn step(&mut self) {
-        let before = self.rollout.clone();
-        for machine in before.changing().filter(|machine| !self.off.contains(&machine.name)) {
-            let error = (machine.name == self.broken && !before.is_back).then(|| "it is broken".to_owned());
-            let report = self.reports.entry(machine.name.clone()).or_default();
-            report.settings = (error.is_none() && !before.is_back).then(|| "new".to_owned());
-            report.upgrade = report.settings.clone().map(|id| (id, true));
-            report.last_outcome = Outcome { turn: before.turn, error };
+        let mut rollout = self.rollout.clone();
+        let catches_up = rollout.is_upgrade() && rollout.reinstated().is_some_and(Rollout::has_turn);
+        if !catches_up {
+            self.step_in(&mut rollout);
+        }
+        if rollout.is_upgrade() && rollout.reinstated().is_some() && !rollout.is_active() {
+            rollout.earlier.iter_mut().for_each(|earlier| self.step_in(earlier));
+        }
+        self.stalled = if self.rollout == rollout { self.stalled + Duration::from_secs(60) } else { Duration::ZERO };
+        self.rollout = rollout;
+    }
+
+    fn step_in(&mut self, rollout: &mut Rollout) {
+        let before = rollout.clone();
+        for Machine { name, .. } in before.changing().filter(|machine| !self.off.contains(&machine.name)) {
+            let error = (*name == self.broken && !before.is_back).then(|| "it is broken".to_owned());
+            let report = self.reports.entry(name.clone()).or_default();
+            let installed = self.installed.entry(name.clone()).or_default();
+            match &before.change {
+                _ if error.is_some() => {}
+                Change::Settings { .. } => report.settings = before.settings().cloned(),
+                Change::Upgrade { .. } if before.is_back => drop(installed.pop()),
+                Change::Upgrade { id, .. } => installed.push(id.clone()),
+            }
+            report.upgrade = installed.last().map(|id| (id.clone(), true));
+            report.last_outcome = Outcome { turn: before.turn, error, had_no_pods: self.without_pods.contains(name) };
         }
         let asked = before.to_ask().into_iter().map(|machine| machine.name).filter(|name| !self.off.contains(name));
         let reports = asked.map(|name| (name.clone(), self.reports[&name].clone())).collect();
         self.revision += 1;
-        self.rollout.step(&reports, self.stalled, self.revision);
-        self.stalled = if self.rollout == before { self.stalled + Duration::from_secs(60) } else { Duration::ZERO };
-        if self.rollout.turn != before.turn {
-            self.turns.push(self.rollout.changing().map(|machine| machine.name.as_str()).collect());
+        rollout.step(&reports, self.stalled, self.revision);
+        if rollout.turn != before.turn {
+            self.turns.push(rollout.changing().map(|machine| machine.name.as_str()).collect());
         }
     }
 
@@ -168,6 +205,84 @@ fn any_outages_end_in_one_version_and_never_risk_the_quorum() {
         simulation.run(100);
         let Simulation { rollout, reports, .. } = simulation;
         assert!(!rollout.has_work(), "seed {seed}");
-        assert!(reports.values().all(|report| report.settings.is_none() == rollout.is_back), "seed {seed}");
+        let is_as_before = |report: &Report| report.settings.is_none() && report.upgrade.is_none();
+        assert!(reports.values().all(|report| is_as_before(report) == rollout.is_back), "seed {seed}");
     }
+}
+
+#[test]
+fn batches_begin_only_after_a_worker_with_pods() {
+    let mut simulation = Simulation { without_pods: vec!["d".into(), "e".into()], ..Simulation::new(settings()) };
+    assert_eq!(simulation.run(50), "A B C d e f gh");
+}
+
+#[test]
+fn failed_attempts_cost_neither_the_way_back_nor_a_workers_turn() {
+    let mut simulation = Simulation { off: vec!["h".into()], ..Simulation::new(upgrade_to("1")) };
+    simulation.run(50);
+    simulation.broken = "d".into();
+    for id in ["2", "3"] {
+        simulation.begin(upgrade_to(id));
+        simulation.run(50);
+    }
+    assert_eq!(simulation.versions(), "11111110");
+    simulation.off.clear();
+    assert_eq!(simulation.run(50), "h");
+    assert_eq!(simulation.versions(), "11111111");
+
+    simulation.rollout = simulation.rollout.undoing().expect("a way back");
+    simulation.run(50);
+    assert_eq!(simulation.versions(), "00000000");
+    assert_eq!(simulation.rollout.undoing(), None);
+}
+
+#[test]
+fn a_worker_that_is_away_with_a_failed_upgrade_goes_back_however_far_the_others_have() {
+    for (goes_further, versions) in [(true, "00000000"), (false, "11111111")] {
+        let mut simulation = Simulation::new(upgrade_to("1"));
+        simulation.run(50);
+        simulation.begin(upgrade_to("2"));
+        assert_eq!(simulation.run(8), "A B C d");
+        simulation.off.push("d".into());
+        simulation.run(50);
+        assert_eq!(simulation.versions(), "11121111");
+        if goes_further {
+            simulation.rollout = simulation.rollout.undoing().expect("a way back");
+        } else {
+            simulation.broken = "A".into();
+            simulation.begin(upgrade_to("3"));
+        }
+        simulation.run(50);
+        simulation.off.clear();
+        simulation.run(50);
+        assert_eq!(simulation.versions(), versions);
+    }
+}
+
+#[test]
+fn settings_go_back_one_step_that_has_worked() {
+    let change = |from: &str, to: &str| Change::Settings { from: Some(from.into()), to: to.into() };
+    let mut simulation = Simulation::new(change("0", "1"));
+    simulation.run(50);
+    simulation.broken = "B".into();
+    simulation.begin(change("1", "2"));
+    simulation.run(50);
+    assert_eq!(simulation.rollout.revisions(), ["1", "2", "0", "1"]);
+    // The settings in force are applied again.
+    simulation.begin(change("0", "1"));
+    assert_eq!(simulation.rollout.earlier, None);
+    simulation.run(50);
+
+    simulation.begin(change("1", "3"));
+    simulation.run(50);
+    let mut undoing = simulation.rollout.undoing().expect("a way back");
+    undoing.step(&Reports::new(), Duration::ZERO, 0);
+    assert_eq!(undoing.settings().map(String::as_str), Some("0"));
+
+    simulation.broken.clear();
+    simulation.begin(change("1", "4"));
+    simulation.run(50);
+    simulation.rollout = simulation.rollout.undoing().expect("a way back");
+    simulation.run(50);
+    assert_eq!(simulation.rollout.undoing(), None, "a repeated undo goes no further");
 }
