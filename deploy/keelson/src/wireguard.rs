@@ -16,8 +16,6 @@ use serde_json::json;
 const TIMEOUT: Duration = Duration::from_secs(10);
 const SWITCH_TIMEOUT: Duration = Duration::from_secs(90);
 const POLL: Duration = Duration::from_millis(250);
-/// Within this time a revocation has reached all API servers, and a node that still could has published a new key.
-const REVOCATION_DELAY: Duration = Duration::from_secs(3);
 
 /// The tunnels of this machine, by their nodes.
 pub type Reports = BTreeMap<String, Report>;
@@ -85,22 +83,19 @@ pub async fn share_setting(layout: &Layout, cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// Returns true if the Node had a key.
-async fn remove_key(client: &Client, node: &str) -> Result<bool> {
+async fn remove_key(client: &Client, node: &str) -> Result<()> {
     let nodes = client.all::<Node>();
     if !in_time("read the node", TIMEOUT, nodes.find(node)).await?.is_some_and(|node| has_key(&node)) {
-        return Ok(false);
+        return Ok(());
     }
     let patch = Patch::Merge(json!({ "metadata": { "annotations": { ANNOTATION: null } } }));
-    in_time("remove the node's WireGuard key", TIMEOUT, nodes.patch(node, &patch)).await.map(|_| true)
+    in_time("remove the node's WireGuard key", TIMEOUT, nodes.patch(node, &patch)).await.map(drop)
 }
 
-/// Call it after certificates of the node were revoked. If the node has a valid one left, it publishes a new key.
+/// Call it after the API servers have confirmed a revocation of the node's certificates. If the node has a valid one left, it
+/// publishes a new key.
 pub async fn revoke_key(layout: &Layout, node: &str) -> Result<()> {
-    let client = api::client(layout)?;
-    remove_key(&client, node).await?;
-    tokio::time::sleep(REVOCATION_DELAY).await;
-    remove_key(&client, node).await.map(drop)
+    remove_key(&api::client(layout)?, node).await
 }
 
 pub fn reports(layout: &Layout, cluster: &Cluster) -> Reports {

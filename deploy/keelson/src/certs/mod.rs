@@ -1,5 +1,6 @@
 //! `keelson certs`: shows, renews and revokes certificates, and changes the CA.
 
+mod confirmation;
 mod copies;
 pub mod kubeconfig;
 mod revoke;

@@ -9,6 +9,8 @@ use base64::prelude::BASE64_STANDARD;
 use clap::{ArgGroup, Args};
 use jiff::Timestamp;
 use keelson_cli::{Error, Result, output, say};
+use keelson_formats::terminal::quoted;
+use keelson_process::identity::revocation::Entry;
 use keelson_supervisor::certs::{renewal, revoked};
 use keelson_supervisor::cluster::{Cluster, Layout};
 use keelson_supervisor::files;
@@ -16,9 +18,11 @@ use keelson_supervisor::pki::{self, Certificate};
 use keelson_supervisor::store::{Access, is_witness};
 use serde_json::Value;
 
+use super::confirmation::{self, CANARY};
 use crate::host::person;
 
 const NODE: &str = "system:node:";
+const MAY_ACCEPT: &str = "may still accept the certificates";
 /// Of a common name (RFC 5280 allows 64; names of nodes and service accounts are longer).
 const MAX_NAME_LENGTH: usize = 320;
 
@@ -73,11 +77,13 @@ pub async fn act(layout: &Layout, cluster: &Cluster, options: Options) -> Result
     let own: Vec<Certificate> =
         pki::file_names(cluster).iter().map(|name| Certificate::read(layout, name)).collect::<Result<_>>()?;
     check(&target, &own, options.force)?;
-    revoked::add(layout, &target.name, target.key_sha256.clone()).await?;
+    let unconfirmed = confirmation::revoke(layout, &target.name, target.key_sha256.as_deref()).await?;
     if let Some(node) = target.name.strip_prefix(NODE).filter(|_| cluster.networking.is_encrypted()) {
         crate::wireguard::revoke_key(layout, node).await?;
     }
+    let confirmed = unconfirmed.into_result(MAY_ACCEPT, "this command");
     match target.key_sha256 {
+        _ if confirmed.is_err() => {}
         Some(_) => say!("This certificate of {:?} is revoked.", target.name),
         None => say!("All certificates that {:?} has now are revoked.", target.name),
     }
@@ -87,12 +93,17 @@ pub async fn act(layout: &Layout, cluster: &Cluster, options: Options) -> Result
         say!("This machine has a new one, in {}.", layout.kubeconfig("admin").display());
         say!("On the other servers, type: keelson certs renew");
     }
-    Ok(())
+    confirmed
 }
 
-/// Shuts out a node that leaves the cluster.
+/// Shuts out a node that leaves the cluster. A server that does not confirm that is only named, since it may be the next to go.
 pub async fn revoke_node(layout: &Layout, node: &str) -> Result<()> {
-    revoked::add(layout, &format!("{NODE}{node}"), None).await
+    let unconfirmed = confirmation::revoke(layout, &format!("{NODE}{node}"), None).await?;
+    let command = format!("`keelson certs revoke --node {}`", quoted(node));
+    if let Err(error) = unconfirmed.into_result(MAY_ACCEPT, &command) {
+        say!("\nWarning: revoking the certificates of {node}: {error}");
+    }
+    Ok(())
 }
 
 fn is_in_use(target: &Target, own: &[Certificate]) -> bool {
@@ -144,17 +155,24 @@ fn certificates_in(text: &str) -> Vec<Certificate> {
 }
 
 async fn undo(layout: &Layout, Target { name, key_sha256 }: &Target) -> Result<()> {
-    if revoked::remove(layout, name, key_sha256.as_deref()).await? == 0 {
-        return Err(Error::new(format!("the list has no such entry for {name:?}"))
-            .hint("see `keelson certs revoke --list`; --user and --node undo all entries of a name"));
-    }
+    let remove = |entries: &mut Vec<Entry>| {
+        let is_meant =
+            |entry: &mut Entry| entry.name == *name && (key_sha256.is_none() || entry.key_sha256 == *key_sha256);
+        match entries.extract_if(.., is_meant).count() {
+            0 => Err(Error::new(format!("the list has no such entry for {name:?}"))
+                .hint("see `keelson certs revoke --list`; --user and --node undo all entries of a name")),
+            _ => Ok(()),
+        }
+    };
+    let unconfirmed = confirmation::change(layout, remove).await?;
+    unconfirmed.into_result("may still reject the certificates", "`keelson status --cluster`")?;
     say!("The revocation for {name:?} is undone.");
     Ok(())
 }
 
 async fn list(layout: &Layout) -> Result<()> {
     let mut lines = vec![format!("{:<36} {:<21} CERTIFICATES", "NAME", "REVOKED")];
-    for entry in revoked::read(layout).await?.0 {
+    for entry in revoked::read(layout).await?.0.into_iter().filter(|entry| entry.name != CANARY) {
         let time = format!("{:.0}", Timestamp::from_millisecond(entry.revoked_at).unwrap_or_default());
         let which = entry.key_sha256.map_or("all issued until then".to_owned(), |key| format!("key SHA256={key}"));
         lines.push(format!("{:<36} {time:<21} {which}", entry.name));
@@ -164,7 +182,6 @@ async fn list(layout: &Layout) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use keelson_process::identity::revocation::Entry;
     use keelson_supervisor::pki::{Authority, SigningRequest, Subject};
 
     use super::*;

@@ -1,7 +1,6 @@
 //! Waits until every API server works with the keys of a step.
 //!
-//! Each server has a member of the store, so the members say which servers there are, also those that are away. The API servers
-//! are asked themselves: a file on a server's disk does not show that its API server has read it.
+//! The API servers are asked themselves: a file on a server's disk does not show that its API server has read it.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -9,18 +8,17 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use keelson_cli::{Error, Result, retry};
-use keelson_supervisor::cluster::{Layout, Server};
+use keelson_supervisor::cluster::Layout;
 use keelson_supervisor::keys::{Encryption, Signing};
-use keelson_supervisor::store::{Access, is_witness};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 use x509_parser::pem::Pem;
 
+use crate::store::api_servers;
+
 const TIMEOUT: Duration = Duration::from_secs(60);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// A machine has so many members at most, at ports that follow each other.
-const MEMBERS: u16 = 5;
 
 /// An API server shows the hash of its configuration once no write under the previous one is under way.
 pub async fn until_all_encrypt_as(layout: &Layout, encryption: &Encryption) -> Result<()> {
@@ -51,31 +49,15 @@ async fn until_all(layout: &Layout, path: &str, is_wanted: &dyn Fn(&str) -> bool
 }
 
 async fn check_all(layout: &Layout, path: &str, is_wanted: &dyn Fn(&str) -> bool) -> Result<(), String> {
-    let members = async { Access::own(layout)?.members_now().await };
-    let mut checked = Vec::new();
-    for member in members.await.map_err(|error| error.to_string())? {
-        if is_witness(&member) {
-            continue;
-        }
-        let server = member.peer_ur_ls.first().and_then(|url| api_server_beside(url));
-        let server = server.ok_or_else(|| format!("the store member {} belongs to no server", member.name))?;
-        if checked.contains(&server) {
-            continue;
-        }
+    for (_, server) in api_servers::list(layout).await.map_err(|error| error.to_string())? {
+        let server = SocketAddr::new(server.address, server.ports().api);
         match get(layout, server, path).await {
-            Ok(text) if is_wanted(&text) => checked.push(server),
+            Ok(text) if is_wanted(&text) => {}
             Ok(_) => return Err(format!("the API server at {server} does not use the cluster's present keys")),
             Err(error) => return Err(format!("cannot reach the API server at {server}: {error}")),
         }
     }
     Ok(())
-}
-
-fn api_server_beside(peer_url: &str) -> Option<SocketAddr> {
-    let peer: SocketAddr = peer_url.strip_prefix("https://")?.parse().ok()?;
-    let mut slots = (0..=u8::MAX).map(|slot| Server { address: peer.ip(), slot }.ports());
-    let ports = slots.find(|ports| (ports.store_peer..ports.store_peer + MEMBERS).contains(&peer.port()))?;
-    Some(SocketAddr::new(peer.ip(), ports.api))
 }
 
 async fn get(layout: &Layout, server: SocketAddr, path: &str) -> Result<String, keelson_process::BoxError> {

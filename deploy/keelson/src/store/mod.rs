@@ -4,6 +4,7 @@
 //! with `--endpoints --cacert --cert --key`, spelled as etcdctl spells them. What works on files runs the `raftstore`
 //! binary, which knows them.
 
+pub mod api_servers;
 mod aside;
 mod maintenance;
 mod members;

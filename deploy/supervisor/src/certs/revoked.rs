@@ -2,9 +2,6 @@
 //!
 //! API servers read it every second (apiserver/core/src/authentication/revocation.rs).
 
-use std::time::Duration;
-
-use jiff::{SignedDuration, Timestamp};
 use keelson_cli::{Error, Result};
 use keelson_process::identity::revocation::{Entry, STORE_KEY};
 
@@ -15,9 +12,6 @@ use crate::store::key;
 /// With names of a usual length, this many fit into one value of the store.
 const MAX_ENTRIES: usize = 5000;
 const ATTEMPTS: usize = 5;
-/// How long API servers may take to read a change, and how long writing one should take.
-const PROPAGATION: SignedDuration = SignedDuration::from_secs(2);
-const WRITING: SignedDuration = SignedDuration::from_secs(1);
 
 /// With the revision at which the list was stored.
 pub async fn read(layout: &Layout) -> Result<(Vec<Entry>, i64)> {
@@ -26,55 +20,41 @@ pub async fn read(layout: &Layout) -> Result<(Vec<Entry>, i64)> {
     Ok((serde_json::from_slice(&json).map_err(|error| Error::tried(what, error))?, revision))
 }
 
+/// Whether a certificate, in DER form, is revoked.
+pub async fn covers(layout: &Layout, der: &[u8]) -> Result<bool> {
+    let certificate = Certificate::of_der(der).ok_or_else(|| Error::new("the certificate cannot be read"))?;
+    Ok(read(layout).await?.0.iter().any(|entry| certificate.is_revoked_by(entry)))
+}
+
 /// Fails if a certificate, in DER form, is revoked.
 pub async fn refuse(layout: &Layout, der: &[u8]) -> Result<()> {
-    let certificate = Certificate::of_der(der).ok_or_else(|| Error::new("the certificate cannot be read"))?;
-    match read(layout).await?.0.iter().any(|entry| certificate.is_revoked_by(entry)) {
-        true => Err(Error::new(format!("the certificate of {} has been revoked", certificate.name))
-            .hint("join again with a new token")),
-        false => Ok(()),
+    if !covers(layout, der).await? {
+        return Ok(());
     }
+    let name = Certificate::of_der(der).unwrap_or_default().name;
+    Err(Error::new(format!("the certificate of {name} has been revoked")).hint("join again with a new token"))
 }
 
-/// Revokes the name's certificates for one key, or all that it has. Returns when the API servers have had time to read that.
-pub async fn add(layout: &Layout, name: &str, key_sha256: Option<String>) -> Result<()> {
-    for _ in 0..ATTEMPTS {
-        let (mut entries, revision) = read(layout).await?;
-        entries.retain(|entry| entry.name != name || entry.key_sha256 != key_sha256);
-        if entries.len() >= MAX_ENTRIES {
-            return Err(Error::new(format!("the list of revoked certificates is full: it has {MAX_ENTRIES} entries"))
-                .hint("see `keelson certs revoke --list`, and --undo those whose certificates have expired"));
-        }
-        // It counts from when every server knows it, or the holder could get a new certificate meanwhile.
-        let effective = Timestamp::now() + WRITING + PROPAGATION;
-        let revoked_at = effective.as_millisecond();
-        entries.push(Entry { name: name.to_owned(), revoked_at, key_sha256: key_sha256.clone() });
-        if write(layout, &entries, revision).await? && Timestamp::now() + PROPAGATION <= effective {
-            let left = effective.duration_since(Timestamp::now()).clamp(SignedDuration::ZERO, WRITING + PROPAGATION);
-            tokio::time::sleep(left.unsigned_abs() + Duration::from_millis(1)).await;
-            return Ok(());
-        }
-    }
-    Err(busy())
+/// Whether an API server has rejected a call because the caller's certificate is revoked. All releases use these words.
+pub fn is_rejection(error: &keelson_client::Error) -> bool {
+    error.to_string().contains("has been revoked")
 }
 
-/// Takes out the name's entry for one key, or all its entries. Returns how many there were.
-pub async fn remove(layout: &Layout, name: &str, key_sha256: Option<&str>) -> Result<usize> {
+/// Edits the list by compare-and-swap. No API server may have read it yet when this returns.
+pub async fn change(layout: &Layout, edit: impl Fn(&mut Vec<Entry>) -> Result<()>) -> Result<()> {
     for _ in 0..ATTEMPTS {
         let (mut entries, revision) = read(layout).await?;
         let before = entries.len();
-        entries
-            .retain(|entry| entry.name != name || (key_sha256.is_some() && entry.key_sha256.as_deref() != key_sha256));
-        if entries.len() == before || write(layout, &entries, revision).await? {
-            return Ok(before - entries.len());
+        edit(&mut entries)?;
+        if entries.len() > MAX_ENTRIES.max(before) {
+            return Err(Error::new(format!("the list of revoked certificates is full: it has {MAX_ENTRIES} entries"))
+                .hint("see `keelson certs revoke --list`, and --undo those whose certificates have expired"));
+        }
+        if write(layout, &entries, revision).await? {
+            return Ok(());
         }
     }
-    Err(busy())
-}
-
-fn busy() -> Error {
-    Error::new("the store is slow, or another command is changing the list of revoked certificates")
-        .hint("type the command again")
+    Err(Error::new("another command is changing the list of revoked certificates").hint("type the command again"))
 }
 
 /// False: the list has changed since `revision`.

@@ -1,6 +1,6 @@
 //! Certificates are revoked, and people log in.
 
-use crate::harness::{Background, Machine, Result, Scenario, eventually};
+use crate::harness::{Background, Machine, Result, Scenario};
 use crate::scenarios::World;
 use crate::scenarios::machines::{on_machines, refused, until};
 
@@ -65,7 +65,12 @@ fn of_users(server: &Machine) -> Result<()> {
     // At the start of a line: a key's hash may have these letters too.
     until(2, "\nada ", || server.keelson("certs", &["revoke", "--list"]))?;
     server.keelson("certs", &["revoke", "--undo", "--user=ada"])?;
-    eventually("the revocation is undone", || works(&laptop))?;
+    works(&laptop)?;
+
+    server.suspend("apiserver")?;
+    let unconfirmed = server.keelson("certs", &["revoke", "--user=bob"]);
+    server.resume()?;
+    refused(unconfirmed, "its API server does not respond");
 
     refused(server.keelson("certs", &["revoke", "--user=system:kube-scheduler", "--force"]), "own component");
     refused(server.keelson("certs", &["revoke", "--user=kubernetes-admin"]), "lock out");
