@@ -29,6 +29,8 @@ const CACHE_LIMIT: usize = 512;
 const CACHED_WEIGHT: usize = 64 << 10;
 /// The image that is made here and never pulled.
 pub const PAUSE: &str = "keelson.dev/pause:1";
+/// An image with this label is not removed when the disk fills up.
+const PINNED: &str = "io.cri-containerd.pinned";
 
 pub struct Images {
     pub(super) containerd: Containerd,
@@ -123,6 +125,20 @@ impl Images {
     pub async fn is_open_to(&self, text: &str, auths: &[RegistryAuth]) -> Result<bool, Error> {
         let record = self.record(&reference::name(&reference::parse(text)?)).await?;
         Ok(record.is_none_or(|record| access::is_open_to(&record.labels, auths)))
+    }
+
+    /// Gives the image that `text` names the name `image_id` too, so that it stays when its tag moves. A pull does that by itself, but
+    /// an import does not. Does nothing if the tag has moved already.
+    #[keelson_process::boxed]
+    pub async fn keep_by_id(&self, text: &str, image_id: &str) -> Result<(), Error> {
+        if self.record(image_id).await?.is_some() {
+            return Ok(());
+        }
+        let record = self.record(&reference::name(&reference::parse(text)?)).await?;
+        let Some(Record { target: Some(target), mut labels, .. }) = record else { return Ok(()) };
+        // Otherwise each version of an imported image would stay for ever.
+        labels.remove(PINNED);
+        if image_id.ends_with(&target.digest) { self.set_record(image_id, &target, labels).await } else { Ok(()) }
     }
 
     pub(super) async fn record(&self, name: &str) -> Result<Option<Record>, Error> {
@@ -286,7 +302,7 @@ impl Images {
             let image = images
                 .entry(summary.config_digest.clone())
                 .or_insert_with(|| summary.describe(&reference, &target.digest));
-            image.is_pinned |= record.labels.contains_key("io.cri-containerd.pinned");
+            image.is_pinned |= record.labels.contains_key(PINNED);
             for name in [format!("{}@{}", reference::repository(&reference), target.digest), record.name] {
                 if !image.names.contains(&name) {
                     image.names.push(name);

@@ -373,14 +373,15 @@ impl PodActor {
     /// Records that an action has begun, and runs it as a background task.
     fn begin(&mut self, action: Action) {
         let operation = operation_of(&action);
-        let (mut job, mut pushed_image) = (self.job(), None);
+        let (mut job, mut ensured_image) = (self.job(), None);
         match &action {
             Action::StartContainer { container, attempt, crash } => {
                 let unused =
                     self.seen.current(container).filter(|instance| !instance.is_running() && instance.exit().is_none());
                 job.leftover = unused.map(|instance| instance.id.clone());
                 if let Some(ImageState::Ready { image_id }) = self.memory.images.get(container) {
-                    pushed_image = nodeagent_images::is_pushed_image(image_id).then(|| image_id.clone());
+                    let goes_by_id = nodeagent_images::is_pushed_image(image_id) || self.references.saved.is_some();
+                    ensured_image = goes_by_id.then(|| image_id.clone());
                 }
                 self.note_start(container, *attempt, *crash);
                 let resources = spec::find_container(&self.pod, container).map(|(container, _)| &container.resources);
@@ -405,7 +406,7 @@ impl PodActor {
             if let Some(saver) = saver {
                 saver.flush().await;
             }
-            job.run_with(action, pushed_image).await
+            job.run_with(action, ensured_image).await
         });
     }
 

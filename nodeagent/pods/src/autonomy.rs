@@ -1,12 +1,16 @@
 //! What an autonomous node uses in place of requests while it is [offline](keelson_client::offline). Its watches need nothing of this.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
 use k8s_openapi::api::node::v1::RuntimeClass;
 use keelson_client::informer::Informer;
+use keelson_client::offline::Folder;
+use nodeagent_images::registries::reference;
 use nodeagent_resources::spec;
 use nodeagent_resources::volumes::provision;
+use nodeagent_runtime::{Error, Image, Runtime};
 
 pub struct Autonomy {
     pub runtime_classes: Informer<RuntimeClass>,
@@ -24,6 +28,29 @@ impl Autonomy {
     pub fn own_volume(&self, name: &str) -> Result<PersistentVolume, String> {
         let found = self.volumes.get("", name).filter(|volume| provision::annotation(volume) != Some("true"));
         found.as_deref().cloned().ok_or_else(|| format!("the offline cache does not have PV {name:?} on this node"))
+    }
+}
+
+/// The images that a pod's containers and volumes last got. Offline, they get these again: by now the tag may name another image or
+/// none, a newer push may not be at the site, and the pull secret may have changed, which only the registry could accept.
+pub(crate) struct LastImages<'a> {
+    pub runtime: &'a Runtime,
+    pub folder: &'a Arc<Folder>,
+}
+
+impl LastImages<'_> {
+    /// `asked` is the image as the pod names it, and `reference` the name under which the node has it.
+    pub async fn note(&self, container: &str, asked: &str, reference: &str, image_id: &str) -> Result<(), Error> {
+        self.runtime.keep_image_by_id(reference, image_id).await?;
+        let json = serde_json::Value::from(image_id).to_string().into_bytes();
+        self.folder.save(&["image", container, &reference::familiar(asked)], json).await;
+        Ok(())
+    }
+
+    /// Returns `None` if the container has not had an image of this name, or the node has lost it.
+    pub async fn find(&self, container: &str, asked: &str) -> Option<Image> {
+        let image_id: String = self.folder.recall(&["image", container, &reference::familiar(asked)])?;
+        self.runtime.image(&image_id).await.ok().flatten()
     }
 }
 

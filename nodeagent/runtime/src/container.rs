@@ -67,7 +67,7 @@ impl Runtime {
         if !sandbox.ready || (sandbox.pid == 0 && sandbox.pins.is_none()) {
             return Err(Error::NotRunning(sandbox.id.clone()));
         }
-        let name = extras.pushed_image.as_ref().unwrap_or(&spec.image);
+        let name = extras.image_id.as_ref().unwrap_or(&spec.image);
         let (image, unpacked) =
             inner.images.find(name).await?.ok_or_else(|| Error::ImageNotPresent(spec.image.clone()))?;
 

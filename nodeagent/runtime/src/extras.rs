@@ -19,8 +19,8 @@ pub struct Extras {
     pub huge_pages: Vec<HugePageLimit>,
     /// The container's end syncs the disk that its writable layer is on, and with it the volumes there.
     pub syncs_at_exit: bool,
-    /// The ID of the pushed image for which the spec's name stands.
-    pub pushed_image: Option<String>,
+    /// The ID of the image for which the spec's name stands, where the node's tag may name another.
+    pub image_id: Option<String>,
 }
 
 #[derive(Clone, Debug)]

@@ -253,6 +253,12 @@ impl Runtime {
         Ok(self.inner.images.find(reference).await?.map(|(image, _)| image))
     }
 
+    /// Keeps the image that `reference` names findable by its ID, whatever becomes of its tag.
+    #[doc(hidden)]
+    pub async fn keep_image_by_id(&self, reference: &str, image_id: &str) -> Result<(), Error> {
+        self.inner.images.keep_by_id(reference, image_id).await
+    }
+
     /// Pulls, whatever is there already. `auths` are tried in order; empty means anonymous.
     pub async fn pull_image(&self, reference: &str, auths: &[RegistryAuth]) -> Result<Image, Error> {
         let began = std::time::Instant::now();

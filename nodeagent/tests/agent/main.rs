@@ -2,6 +2,7 @@
 
 mod damaged_images;
 mod hangs;
+mod moved_tags;
 mod pinning;
 mod private_layers;
 mod released;

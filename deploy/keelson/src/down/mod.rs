@@ -2,6 +2,7 @@
 
 mod handover;
 mod loop_devices;
+mod removal;
 mod unmount;
 mod volumes;
 
@@ -20,6 +21,8 @@ use keelson_supervisor::processes::unit;
 
 use crate::doctor::disks;
 use crate::host::{person, slot};
+
+pub use removal::erase_keys;
 
 /// A pod may ask for years.
 const MAX_GRACE: u32 = 3600;
@@ -57,6 +60,11 @@ pub async fn down(layout: &Layout, options: &Options) -> Result<()> {
         return Ok(());
     };
     machine::need_root()?;
+    let alone = removal::lock_out_joins(layout)?;
+    if alone.is_some() && !Mark::Removed.is_set(layout) {
+        say!("This machine has joined again meanwhile, and goes on.");
+        return Ok(());
+    }
     if purge {
         let unmounted = spared(layout, &Table::read()?);
         volumes::confirm_purge(layout, &cluster, &unmounted, options.yes).await?;
@@ -67,8 +75,11 @@ pub async fn down(layout: &Layout, options: &Options) -> Result<()> {
     let facts = machine::facts();
     progress.step("Stopping the containers", stop_containers(layout, &cluster, &facts, grace)).await?;
     handover::send_last_writes(layout, &cluster, &facts, &with_volumes).await;
-    progress.step("Stopping the processes", daemon::stop(layout, &cluster, &facts)).await?;
+    let stopped = progress.step("Stopping the processes", daemon::stop(layout, &cluster, &facts)).await;
+    let erased = erase_keys(layout, &cluster).await;
+    stopped?;
     progress.step("Unmounting the pods' volumes", unmount::all(layout, &cluster)).await?;
+    erased?;
     daemon::check_no_container_is_left(&cluster).await?;
     let table = Table::read()?;
     if !purge {

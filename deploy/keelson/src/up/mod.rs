@@ -25,7 +25,7 @@ use crate::backup::{self, trial};
 use crate::config::{self, node_metadata};
 use crate::host::{integrity, permissions, person};
 use crate::status::{self, damaged_store};
-use crate::{doctor, store, upgrade, wireguard};
+use crate::{doctor, down, store, upgrade, wireguard};
 use options::configure;
 
 pub use options::Options;
@@ -41,6 +41,12 @@ pub const WORKER_STEPS: u32 = 4;
 pub async fn up(layout: &Layout, options: Options) -> Result<()> {
     let binaries = binaries(options.binaries.as_deref())?;
     backup::refuse_half_restored(layout)?;
+    if let Ok(Some(cluster)) = Cluster::load(layout)
+        && !supervisor::is_running(layout)
+    {
+        // The power may have failed while the machine was stopping after its removal.
+        down::erase_keys(layout, &cluster).await?;
+    }
     let is_witness = matches!(Cluster::load(layout), Ok(Some(cluster)) if cluster.is_witness);
     doctor::preflight(layout, is_witness)?;
     let is_worker = matches!(Cluster::load(layout), Ok(Some(cluster)) if !cluster.is_server());

@@ -7,7 +7,7 @@ use keelson_cli::{Error, Result, say};
 use keelson_client::Client;
 use keelson_objects::cloud::UNINITIALIZED_TAINT;
 use keelson_supervisor::api::{is_ready, nodes, ready_condition};
-use keelson_supervisor::cluster::{Cluster, Layout, Part};
+use keelson_supervisor::cluster::{Cluster, Layout, Mark, Part};
 use keelson_supervisor::incarnation::{self, superseded};
 use keelson_supervisor::processes::{Record, supervisor};
 use keelson_supervisor::{machine, plan};
@@ -54,8 +54,10 @@ pub async fn wait_until_served(layout: &Layout, client: &Client) -> Result<()> {
     let mut last = String::from("no response");
     let served = async {
         loop {
+            // A worker that was away at its removal learns of it now.
+            Mark::Removed.refuse(layout)?;
             match timeout(Duration::from_secs(2), nodes(client)).await {
-                Ok(Ok(_)) => return,
+                Ok(Ok(_)) => return Ok(()),
                 Ok(Err(error)) => last = error.to_string(),
                 Err(_) => last = "no response".to_owned(),
             }
@@ -63,7 +65,7 @@ pub async fn wait_until_served(layout: &Layout, client: &Client) -> Result<()> {
         }
     };
     let served = timeout(SERVED_LIMIT, served).await;
-    served.map_err(|_| late(layout, "the API server does not respond", SERVED_LIMIT, &last))
+    served.map_err(|_| late(layout, "the API server does not respond", SERVED_LIMIT, &last))?
 }
 
 /// Waits until all nodes of this machine are Ready, by the word of the agents that run now: what an earlier agent reported

@@ -53,7 +53,7 @@ pub struct Reply {
     /// For a witness, which cannot ask the API: all servers.
     #[serde(default)]
     pub servers: Vec<Server>,
-    /// For a witness: the cluster has removed it.
+    /// The cluster has removed the caller. A worker is told so only when it asks for a certificate.
     #[serde(default)]
     pub is_removed: bool,
     #[serde(default)]
@@ -160,7 +160,11 @@ async fn respond(layout: &Layout, cluster: &Cluster, shown: &[u8], peer: IpAddr,
     let mut certificate = None;
     if let Some(pem) = request.signing_request {
         let known = api::client(layout)?.all::<Node>().find(node).await;
-        if known.map_err(|error| Error::tried("find the node", error))?.is_none() && !follows {
+        let is_known = known.map_err(|error| Error::tried("find the node", error))?.is_some();
+        if !is_known && revoked::covers(layout, shown).await? {
+            return Ok(Reply { is_removed: true, ..Reply::default() });
+        }
+        if !is_known && !follows {
             return Err(Error::new(format!("the cluster has no node {node}")).hint("join again with a new token"));
         }
         let subject = Subject { incarnation: request.incarnation.unwrap_or(0), ..Subject::of_node(node, peer) };

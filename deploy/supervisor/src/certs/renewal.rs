@@ -159,6 +159,11 @@ fn sign(layout: &Layout, all: bool) -> Result<()> {
     kubeconfig::write(layout, "admin", &format!("https://127.0.0.1:{}", cluster.ports().api), true)
 }
 
+/// Marks the machine and fails, if a server says that it has been removed.
+fn note_removal(layout: &Layout, is_removed: bool) -> Result<()> {
+    if is_removed { Mark::Removed.set(layout).and(Err(Mark::Removed.rejection())) } else { Ok(()) }
+}
+
 async fn ask(layout: &Layout, cluster: &Cluster, socket: SocketAddr, anyway: bool) -> Result<()> {
     let node = &cluster.identity_name();
     let odd =
@@ -166,9 +171,7 @@ async fn ask(layout: &Layout, cluster: &Cluster, socket: SocketAddr, anyway: boo
     let listener::Reply { authorities, cluster_id, virtual_ip, servers: listed, is_removed, encryption, .. } =
         listener::ask(layout, cluster, socket, None).await?;
     ENCRYPTION_OF_SERVERS.send_modify(|latest| *latest = encryption.max(*latest));
-    if is_removed {
-        return Mark::Removed.set(layout).and(Err(Mark::Removed.rejection()));
-    }
+    note_removal(layout, is_removed)?;
     if !listed.is_empty() && listed != servers::known(layout) {
         servers::replace(layout, &listed, cluster.incarnation)?;
     }
@@ -188,7 +191,8 @@ async fn ask(layout: &Layout, cluster: &Cluster, socket: SocketAddr, anyway: boo
         return Ok(());
     }
     let SigningRequest { key, pem } = SigningRequest::new(node)?;
-    let certificate = listener::ask(layout, cluster, socket, Some(pem)).await?.certificate;
+    let listener::Reply { certificate, is_removed, .. } = listener::ask(layout, cluster, socket, Some(pem)).await?;
+    note_removal(layout, is_removed)?;
     let certificate = certificate.filter(|pem| Certificate::all(pem).first().is_some_and(is_good)).ok_or_else(odd)?;
     Pairs::lock(layout)?.write(node, &Pair { certificate, key })
 }

@@ -13,6 +13,7 @@ use keelson_process::next_poll;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{encryption, second_family};
+use crate::certs::{renewal, revoked};
 use crate::cluster::{Cluster, Layout, Mark, Network, REMOVED, Server, servers};
 use crate::pki::kubeconfig;
 use crate::processes::supervisor;
@@ -22,6 +23,8 @@ const PERIOD: Duration = Duration::from_secs(2);
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// After this machine could not take up a change of the network.
 const RETRY: Duration = Duration::from_secs(60);
+/// A worker whose certificate is revoked asks this often whether it has been removed.
+const INQUIRY_PERIOD: Duration = Duration::from_secs(30);
 /// Where the API servers list those of them that work.
 const SERVERS: &str = "keelson.dev/servers";
 
@@ -54,15 +57,23 @@ async fn follow_cluster(layout: &Layout, cluster: &Cluster) {
         Ok(client) => client,
         Err(error) => return tracing::error!(%error, "this machine will not discover other servers"),
     };
-    let mut next_attempt = Instant::now();
+    let (mut next_attempt, mut next_inquiry) = (Instant::now(), Instant::now());
     loop {
         let learnt = timeout(TIMEOUT, learn_servers(layout, cluster, &client)).await;
         if !matches!(learnt, Ok(Ok(()))) {
             tracing::debug!(?learnt, "the servers stay as they are known");
         }
-        let node =
-            timeout(TIMEOUT, client.all::<Node>().get(&cluster.node_names()[0])).await.ok().and_then(|node| node.ok());
-        if node.as_ref().is_some_and(is_removed) {
+        let response = timeout(TIMEOUT, client.all::<Node>().get(&cluster.node_names()[0])).await;
+        let is_revoked = matches!(&response, Ok(Err(error)) if revoked::is_rejection(error));
+        if is_revoked && !cluster.is_server() && Instant::now() >= next_inquiry {
+            // A worker that was away at its removal cannot read its Node. It is told when it asks for a certificate.
+            if let Err(error) = renewal::renew(layout, cluster, true).await {
+                tracing::warn!(%error, "the API servers reject this node");
+            }
+            next_inquiry = Instant::now() + INQUIRY_PERIOD;
+        }
+        let node = response.ok().and_then(|node| node.ok());
+        if node.as_ref().is_some_and(is_removed) || Mark::Removed.is_set(layout) {
             tracing::warn!("this machine was removed from the cluster, and stops");
             if let Err(error) = Mark::Removed.set(layout) {
                 tracing::error!(%error, "the next `keelson up` will bring the node back");

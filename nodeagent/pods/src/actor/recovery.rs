@@ -7,6 +7,7 @@ use nodeagent_resources::spec;
 use nodeagent_runtime::ContainerFilter;
 
 use super::PodActor;
+use crate::autonomy::LastImages;
 use crate::memory::{ContainerMemory, Durable, PreviousInstance};
 use crate::observation::{Container, Exit, Sandbox};
 use crate::status::RESIZE;
@@ -28,6 +29,9 @@ impl PodActor {
         let own = runtime.sandboxes_of_pod(&uid);
         let filter = ContainerFilter { pod_uid: Some(uid.clone()), ..ContainerFilter::default() };
         let containers = runtime.containers(&filter).await?;
+        if first {
+            self.note_images(&containers).await;
+        }
         self.seen.sandboxes = own.iter().map(Sandbox::from).collect();
         self.sandbox = own.into_iter().max_by_key(|sandbox| (sandbox.attempt, sandbox.ready));
         self.seen.containers = containers.iter().map(Container::from).collect();
@@ -40,6 +44,19 @@ impl PodActor {
         self.adopt_running();
         self.adopt_resources();
         Ok(())
+    }
+
+    /// Saves the images of containers that run, which may have started before the node became autonomous.
+    async fn note_images(&self, containers: &[nodeagent_runtime::Container]) {
+        let Some(folder) = &self.references.saved else { return };
+        let last_run = LastImages { runtime: &self.factory.context.runtime, folder };
+        for container in containers.iter().filter(|container| container.is_running()) {
+            if let Err(error) =
+                last_run.note(&container.name, &container.image, &container.image, &container.image_id).await
+            {
+                tracing::warn!(%error, container = container.name, "cannot keep an image for a start without a server");
+            }
+        }
     }
 
     /// Takes the containers' restart counts from the pod's status in the API, for when the state file is lost.

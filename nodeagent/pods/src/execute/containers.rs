@@ -48,7 +48,7 @@ impl Job {
         &self,
         name: &str,
         attempt: u32,
-        pushed_image: Option<String>,
+        image_id: Option<String>,
     ) -> Result<Done, Failure> {
         let container = self.container(name)?;
         let sandbox = self.sandbox.as_ref().ok_or_else(|| Failure::new("the pod has no sandbox"))?;
@@ -62,7 +62,7 @@ impl Job {
         if needs_policies && !self.context.policy_gate.confirms(&sandbox.pod, &sandbox.ips).await {
             return Err(Failure::new("the pod's NetworkPolicies are not in force; see `keelson logs nodeproxy`"));
         }
-        throttled(&self.context.starts, self.create_and_start(&container, sandbox, attempt, pushed_image)).await
+        throttled(&self.context.starts, self.create_and_start(&container, sandbox, attempt, image_id)).await
     }
 
     /// Creates the container in the runtime and starts it, with Created, Started or Failed events.
@@ -71,13 +71,12 @@ impl Job {
         container: &Container,
         sandbox: &Sandbox,
         attempt: u32,
-        pushed_image: Option<String>,
+        image_id: Option<String>,
     ) -> Result<Done, Failure> {
         let name = container.name.as_str();
-        let (made, redaction) =
-            self.create(container, sandbox, attempt, pushed_image).await.inspect_err(|failure| {
-                self.events.warning(name, "Failed", &format!("Error: {}", failure.message));
-            })?;
+        let (made, redaction) = self.create(container, sandbox, attempt, image_id).await.inspect_err(|failure| {
+            self.events.warning(name, "Failed", &format!("Error: {}", failure.message));
+        })?;
         self.events.normal(name, "Created", "Container created");
         let (job, created) = (self.clone(), made.clone());
         let gate = move || job.apply_node_policies(&created).and_then(|()| job.context.lease_gate.check(&job.pod));
@@ -105,7 +104,7 @@ impl Job {
         container: &Container,
         sandbox: &Sandbox,
         attempt: u32,
-        pushed_image: Option<String>,
+        image_id: Option<String>,
     ) -> Result<(runtime::Container, Redaction), Failure> {
         let config_error = |message: String| Failure::because("CreateContainerConfigError", message);
         self.references.synced().await;
@@ -114,7 +113,7 @@ impl Job {
             self.context.services.synced().await;
         }
         let (given, mut extras) = self.devices_of(container).await.map_err(config_error)?;
-        extras.pushed_image = pushed_image;
+        extras.image_id = image_id;
         // Few Jobs sync their results, and one that has succeeded does not run again after a power cut.
         extras.syncs_at_exit = volumes::writes_persistent_data(&self.pod, container);
         let (job, described) = (self.clone(), container.clone());

@@ -21,7 +21,7 @@ use k8s_openapi::api::core::v1::{Container, Pod};
 use keelson_client::trace;
 use nodeagent_host::metrics;
 use nodeagent_resources::environment::variables::Sources as _;
-use nodeagent_resources::events::PodEvents;
+use nodeagent_resources::events::{PodEvents, Reason};
 use nodeagent_resources::spec;
 use nodeagent_runtime as runtime;
 pub(super) use sandbox::identity;
@@ -31,6 +31,7 @@ pub use turns::Turns;
 use super::message::{Done, Failure};
 use super::plan::Action;
 use super::state_file;
+use crate::autonomy::LastImages;
 use crate::context::Context;
 use crate::pull_policy;
 use crate::references::PodReferences;
@@ -59,8 +60,8 @@ impl Job {
         self.run_with(action, None).await
     }
 
-    /// `pushed_image` is the ID of the pushed image that was ensured for the container which the action starts.
-    pub(crate) async fn run_with(self, action: Action, pushed_image: Option<String>) -> Result<Done, Failure> {
+    /// `image_id` is the ID of the image that was ensured for the container which the action starts.
+    pub(crate) async fn run_with(self, action: Action, image_id: Option<String>) -> Result<Done, Failure> {
         let span = self.span(&action);
         let (began, (work, operation)) = (std::time::Instant::now(), names_in_metrics(&action));
         let mounts = action == Action::MountVolumes && spec::spec(&self.pod).volumes.is_some();
@@ -76,7 +77,7 @@ impl Job {
                 Action::RemoveSandbox { id } => self.remove_sandbox(id).await,
                 Action::EnsureImage { container } => self.ensure_image(&container).await,
                 Action::StartContainer { container, attempt, .. } => {
-                    self.start_container(&container, attempt, pushed_image).await
+                    self.start_container(&container, attempt, image_id).await
                 }
                 Action::PostStart { container, id } => self.post_start(&container, &id).await,
                 Action::StopContainer { container, id, deadline, message } => {
@@ -154,12 +155,26 @@ impl Job {
     async fn image_for(&self, container: &Container) -> Result<runtime::Image, pull_policy::Failure> {
         let (context, secrets) = (&self.context, self.references.pull_secrets(&self.pod));
         let (namespace, pushed) = (spec::namespace(&self.pod), context.pushed.as_deref());
+        let (asked, last_run) = (container.image.as_deref().unwrap_or_default(), self.references.saved.as_ref());
+        let last_run = last_run.map(|folder| LastImages { runtime: &context.runtime, folder });
+        if let Some(last_run) = last_run.as_ref().filter(|_| context.client.is_offline())
+            && let Some(image) = last_run.find(&container.name, asked).await
+        {
+            return Ok(image);
+        }
         let mut container = Cow::Borrowed(container);
         if context.client.is_offline() && container.image_pull_policy.as_deref() == Some("Always") {
             // The registry is most likely out of reach too. The pod still needs the credentials of a private image.
             container.to_mut().image_pull_policy = Some("IfNotPresent".to_owned());
         }
-        pull_policy::ensure_in(namespace, pushed, &context.runtime, &self.events, &container, &secrets).await
+        let image =
+            pull_policy::ensure_in(namespace, pushed, &context.runtime, &self.events, &container, &secrets).await?;
+        if let Some(last_run) = last_run {
+            last_run.note(&container.name, asked, &image.reference, &image.image_id).await.map_err(|error| {
+                pull_policy::Failure { reason: Reason::new("ImageInspectError", error.to_string()), retry: true }
+            })?;
+        }
+        Ok(image)
     }
 
     /// Makes the image of container `name` available according to its pull policy, and returns the image ID.

@@ -14,12 +14,10 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 
-use crate::offline::{Folder, blocking, file_name, readiness};
+use crate::offline::{Folder, MARKER, blocking, file_name, readiness};
 use crate::watch::{decode, object};
 use crate::{PartialObject, WatchEvent, key_of};
 
-/// Its name has the version of the format.
-const MARKER: &str = "complete.v1";
 const RETRY: Duration = Duration::from_secs(10);
 /// A slow disk holds back a batch of events for no longer than this.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -55,7 +53,7 @@ impl Writer {
         let Writer { unwritten: Changes { files, is_list }, names } = self;
         if *is_list {
             folder.create()?;
-            for name in object_files(folder)?.into_iter().chain(names.drain()) {
+            for name in Folder::object_files(&folder.path)?.into_iter().chain(names.drain()) {
                 files.entry(name).or_default();
             }
             *is_list = false;
@@ -146,6 +144,7 @@ impl Saved {
                 tracing::error!(%folder, %error, "cannot write the offline cache; a start now would need a server");
             }
             has_failed = outcome.is_err();
+            self.folder.expect(MARKER);
             let queued = self.queued.lock();
             self.is_behind.send_replace(!queued.is_empty());
         }
@@ -156,13 +155,8 @@ impl Saved {
         self.folder.until_offline().await;
         let (folder, has_endpoints) = (self.folder.clone(), resource == "endpointslices");
         blocking(move || {
-            let expected: usize = serde_json::from_slice(&keelson_files::read(&folder.path.join(MARKER))?)?;
-            let names = object_files(&folder)?;
-            if names.len() < expected {
-                return Err(io::Error::other(format!("{} has lost files", folder.path.display())));
-            }
             let mut events = Vec::new();
-            for name in names {
+            for name in Folder::all_object_files(&folder.path)? {
                 let mut json = keelson_files::read(&folder.path.join(name))?;
                 // Some file systems keep no checksums.
                 serde_json::from_slice::<PartialObject>(&json)?;
@@ -176,11 +170,6 @@ impl Saved {
         })
         .await
     }
-}
-
-fn object_files(folder: &Folder) -> io::Result<Vec<String>> {
-    let names = std::fs::read_dir(&folder.path)?.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()));
-    names.filter(|name| !matches!(name, Ok(name) if name == MARKER || keelson_files::is_draft(name))).collect()
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 //! Each watch and each pod has a [`Folder`] in it. Nothing is read from there while a server responds, even if that denies the request.
 
 mod folder;
+mod inspection;
 pub(crate) mod readiness;
 
 use std::collections::{HashMap, HashSet};
@@ -20,7 +21,8 @@ use tokio::time::{sleep, timeout};
 use crate::failover::responds;
 use crate::transport::Transport;
 pub use folder::Folder;
-pub(crate) use folder::{blocking, file_name};
+pub(crate) use folder::{MARKER, blocking, file_name};
+pub use inspection::{Fault, inspect};
 
 /// With the value `true`, the node's pods are not evicted while it is unreachable. Its site may only be cut off.
 pub const KEEP_PODS_LABEL: &str = "keelson.dev/keep-pods";
@@ -102,6 +104,10 @@ impl OfflineCache {
     fn sweep(&self, unused_before: &HashSet<PathBuf>) -> io::Result<HashSet<PathBuf>> {
         let (mut unused, trash) = (HashSet::new(), self.directory.join(TRASH));
         self.in_use.lock().retain(|_, folder| folder.strong_count() > 0);
+        // The index comes first, so that it never lists what is removed here.
+        let folders = Vec::from_iter(self.in_use.lock().values().filter_map(Weak::upgrade));
+        let indexed =
+            inspection::write_index(&self.directory, folders.into_iter().flat_map(|it| it.expected()).collect());
         Durable.remove(&trash)?;
         for entry in std::fs::read_dir(&self.directory)? {
             let (path, in_use) = (entry?.path(), self.in_use.lock());
@@ -115,6 +121,9 @@ impl OfflineCache {
             } else {
                 unused.insert(path);
             }
+        }
+        if let Err(error) = indexed {
+            tracing::warn!(%error, "cannot write the index of the offline cache");
         }
         Ok(unused)
     }
@@ -142,6 +151,35 @@ mod tests {
         cache.sweep(&unused)?;
         assert_eq!([request("stays", Err(())).await, request("leaves", Err(())).await], [Ok(1), Err(())]);
         assert!(directory.path().join("not-ours").exists());
+        Ok(())
+    }
+
+    #[tokio::test]
+    async fn an_inspection_finds_what_is_damaged_or_missing() -> io::Result<()> {
+        type Damage = fn(&Path, &Path) -> io::Result<()>;
+        let cases: [(Damage, &str); 6] = [
+            (|_, _| Ok(()), "Ok"),
+            (|watch, _| std::fs::write(watch.join("object"), "{"), "object is damaged"),
+            (|watch, _| std::fs::remove_file(watch.join("object")), "has lost files"),
+            (|watch, _| std::fs::remove_dir_all(watch), "complete.v1 is missing"),
+            (|_, token| std::fs::write(token, ""), "is damaged"),
+            (|_, token| std::fs::remove_file(token), "is missing"),
+        ];
+        for (damage, expected) in cases {
+            let directory = tempfile::tempdir()?;
+            let cache = OfflineCache::new(directory.path(), "home");
+            let (watch, pod) = (cache.folder("secrets", &[]), cache.folder("pod", &[]));
+            watch.create()?;
+            for (file, json) in [("object", "{}"), (MARKER, "1")] {
+                Durable.write(&watch.path.join(file), json.as_bytes(), 0o600)?;
+            }
+            watch.expect(MARKER);
+            pod.save(&["token"], b"1".to_vec()).await;
+            cache.sweep(&HashSet::new())?;
+            damage(&watch.path, &pod.path.join(file_name(&["token"])))?;
+            let found = format!("{:?}", inspect(directory.path()).map_err(|fault| fault.to_string()));
+            assert!(found.contains(expected), "{found}");
+        }
         Ok(())
     }
 }

@@ -5,8 +5,10 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::super::machines::{create, until};
-use super::{DUAL_STACK, download, field, filter, in_pod, push_image, reaches, router, start, targets, web_server};
-use crate::harness::{Background, Fleet, Machine, Result, eventually, eventually_within};
+use super::{
+    DUAL_STACK, IMAGE, download, field, filter, in_pod, push_image, reaches, router, start, targets, web_server,
+};
+use crate::harness::{Background, Fleet, Machine, Result, busybox, eventually, eventually_within};
 
 const ADDRESSES: [&str; 2] = ["192.168.1.2", "192.168.1.3"];
 const TOKEN: &str = "/var/run/secrets/kubernetes.io/serviceaccount/token";
@@ -28,6 +30,8 @@ pub fn story(fleet: &Fleet, [server, workers @ ..]: &mut [Machine; 3]) -> Result
     serves(home, attic, 1)?;
 
     eventually("the token is saved", || cached(home, "^\"eyJ"))?;
+    damage_shows(home)?;
+    move_the_tag(server, [home, attic])?;
     home.keelson("down", &[])?;
     eventually("the neighbor has seen the pod leave its Service", || cached(attic, "\"serving\":false"))?;
     filter(&router, "forward", "oifname eth0 drop; iifname eth0 drop")?;
@@ -55,7 +59,41 @@ pub fn story(fleet: &Fleet, [server, workers @ ..]: &mut [Machine; 3]) -> Result
     reaches(server, "till", &addresses)?;
     until(2, "started", || fetch(attic, "shop", "data"))?;
 
-    secrets_leave_the_disk(server, home, attic)
+    secrets_leave_the_disk(server, home, attic)?;
+    a_worker_that_was_off_learns_of_its_removal(fleet, &router, server, &mut workers[0])
+}
+
+fn damage_shows(worker: &Machine) -> Result<()> {
+    let status = || Ok(format!("{:?}", worker.keelson("status", &[])));
+    until(0, "offline cache", status)?;
+    worker.shell(&format!("rm -r {}/nodeproxy/networkpolicies-*", offline_cache(worker)))?;
+    until(1, "keelson restart nodeproxy", status)?;
+    worker.keelson("restart", &["nodeproxy"])?;
+    until(0, "offline cache", status)
+}
+
+/// The pods cannot start from the new image, because it has no `PATH` that leads to their shell.
+fn move_the_tag(server: &Machine, workers: [&Machine; 2]) -> Result<()> {
+    let catalog =
+        |worker: &Machine| worker.shell(&format!("cat {}/../agent/pushed-images.json", offline_cache(worker)));
+    let (before, file, mut image) = (catalog(workers[0])?, server.cluster.root().join("broken.tar"), busybox()?);
+    image.configuration = String::from_utf8(image.configuration)?.replace("PATH=/bin", "PATH=/nowhere").into_bytes();
+    std::fs::write(&file, image.as_docker_saves_it(IMAGE)?)?;
+    server.keelson("images", &["push", &file.to_string_lossy()])?;
+    workers.into_iter().try_for_each(|worker| until(0, &before, || catalog(worker)))
+}
+
+fn a_worker_that_was_off_learns_of_its_removal(
+    fleet: &Fleet,
+    router: &Machine,
+    server: &Machine,
+    home: &mut Machine,
+) -> Result<()> {
+    home.keelson("down", &[])?;
+    home.shell(&format!("test -e {}/tunnel/view.json", offline_cache(home)))?;
+    server.keelson("node", &["remove", "home", "--force"])?;
+    let _start = reboot(fleet, router, home, ADDRESSES[0])?;
+    eventually("the keys are gone", || home.shell(&format!("! test -e {}", offline_cache(home)))).map(drop)
 }
 
 /// Starts `shop` at home, and `till` and the isolated `vault` in the attic.
