@@ -15,6 +15,7 @@ use super::{Background, Cluster, Result, catching, eventually, run, scratch_dire
 
 /// Of the wire's own end, where a test's servers stand (of the block for tests between networks, RFC 2544).
 pub const WIRE: &str = "198.18.0.1";
+pub(crate) const WIRE_MAC: &str = "02:00:00:00:00:01";
 
 /// Makes a machine of a new set of namespaces: `$0` is its name, `$1` that of its control groups.
 const BOOT: &str = concat!(
@@ -121,7 +122,7 @@ impl Fleet {
     pub fn new() -> Result<Fleet> {
         let wire = Namespaces::new("wire")?;
         wire.within(|| {
-            ip("link add wire type bridge")?;
+            ip(&format!("link add wire address {WIRE_MAC} type bridge"))?;
             ip(&format!("addr add {WIRE}/24 dev wire"))?;
             ip("link set wire up")
         })?;

@@ -35,6 +35,7 @@ pub use collector::Collector;
 pub use command::{Output, program, run};
 pub(crate) use directories::{LOGS_VARIABLE, kept_logs, scratch_directory};
 pub use disk::{Disk, FileSystem};
+pub(crate) use fleet::WIRE_MAC;
 pub use fleet::{Fleet, Machine, WIRE};
 pub(crate) use http::exchange;
 pub use images::{Image, busybox, csi_driver, device_driver, digest, nginx, peer, redis, self_checking};
@@ -58,3 +59,8 @@ pub use websocket::{Message, websocket};
 /// A test's failure: what was expected and what was seen.
 pub type Failure = Box<dyn std::error::Error + Send + Sync>;
 pub type Result<T> = std::result::Result<T, Failure>;
+
+/// Fails with this text unless the condition holds.
+pub(crate) fn require(condition: bool, otherwise: impl ToString) -> Result<()> {
+    if condition { Ok(()) } else { Err(otherwise.to_string().into()) }
+}

@@ -1,10 +1,24 @@
 //! What the stories of several machines share.
 
+use std::ops::Range;
+
 use serde_json::{Value, json};
 
 use crate::harness::{Fleet, Machine, Result, busybox, catching, eventually, run};
 
 pub const IMAGE: &str = "busybox:1";
+
+/// Reads a range such as `3..10` from the variable `SEEDS`.
+pub fn seeds(default: &str) -> Result<Range<u64>> {
+    let text = std::env::var("SEEDS").unwrap_or_else(|_| default.to_owned());
+    let (first, end) = text.split_once("..").ok_or("SEEDS is a range, such as 0..10")?;
+    Ok(first.parse()?..end.parse()?)
+}
+
+/// Reads the length of a sequence from the variable `STEPS`.
+pub fn steps() -> Result<usize> {
+    Ok(std::env::var("STEPS").map_or(Ok(20), |steps| steps.parse())?)
+}
 
 /// Tells a story on machines of these names; a failure comes with their logs.
 pub fn on_machines<const N: usize>(names: [&str; N], story: fn(&Fleet, &mut [Machine; N]) -> Result<()>) -> Result<()> {

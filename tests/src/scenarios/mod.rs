@@ -55,6 +55,7 @@ mod steady;
 mod storage;
 mod store_power;
 mod tenfold;
+mod together;
 mod tutorial;
 mod workloads;
 mod world;
@@ -117,6 +118,7 @@ pub fn all() -> Vec<Scenario<World>> {
     scenarios.extend(sites::SCENARIOS);
     scenarios.extend(rollouts::SCENARIOS);
     scenarios.extend(incarnations::SCENARIOS);
+    scenarios.push(together::SCENARIO);
     scenarios.extend(store_power::SCENARIOS);
     scenarios.extend(tutorial::SCENARIOS);
     scenarios
@@ -135,6 +137,6 @@ pub fn long() -> Vec<Scenario<World>> {
         .chain(incarnations::LONG)
         .chain([exclusive_cpus::LONG, paths::LONG, rollouts::LONG, store_power::LONG, tenfold::LONG])
         .chain(disks::LONG)
-        .chain([custom_names::LONG, rented_machines::LONG, service_cidrs::LONG])
+        .chain([custom_names::LONG, rented_machines::LONG, service_cidrs::LONG, together::LONG])
         .collect()
 }

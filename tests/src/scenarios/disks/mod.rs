@@ -29,6 +29,8 @@ use crate::harness::{
     Disk, FileSystem, Fleet, Machine, REGISTRY_PASSWORD, REGISTRY_USER, Registry, Result, Scenario, WIRE, eventually,
     kept_logs, self_checking,
 };
+pub(super) use database::Database;
+pub(super) use failover::{cut_off, reconnect};
 
 pub const SCENARIOS: [Scenario<World>; 38] = [
     Scenario::apart("fast-failover", failover::fencing::stops_a_pod_before_it_is_replaced),
@@ -89,11 +91,8 @@ const DEFAULT: &str = "/api/v1/namespaces/default";
 const REGISTRY_PORT: u16 = 5000;
 const DISK_BYTES: u64 = 4 << 30;
 
-/// `SEEDS=3..10`
 pub(super) fn seeds() -> Result<Range<u64>> {
-    let text = std::env::var("SEEDS").unwrap_or_else(|_| "0..2".to_owned());
-    let (first, end) = text.split_once("..").ok_or("SEEDS is a range, such as 0..10")?;
-    Ok(first.parse()?..end.parse()?)
+    super::machines::seeds("0..2")
 }
 
 /// A wire with a registry.
@@ -127,14 +126,14 @@ fn starting(machine: &Machine, words: &str) -> Result<String> {
 }
 
 /// For all of the machine's root. It is mounted only in the machine's own namespace.
-fn new_disk(machine: &Machine, file_system: FileSystem, has_tmpfs: bool) -> Result<Disk> {
+pub(super) fn new_disk(machine: &Machine, file_system: FileSystem, has_tmpfs: bool) -> Result<Disk> {
     let disk = Disk::format(file_system, DISK_BYTES, machine.cluster.root())?;
     mount(machine, &disk, has_tmpfs)?;
     Ok(disk)
 }
 
 /// Below a `--root`, `run` is seldom a tmpfs, and then outlives a reboot.
-fn mount(machine: &Machine, disk: &Disk, has_tmpfs: bool) -> Result<()> {
+pub(super) fn mount(machine: &Machine, disk: &Disk, has_tmpfs: bool) -> Result<()> {
     machine.within(|| disk.mount())?;
     if !has_tmpfs {
         return Ok(());

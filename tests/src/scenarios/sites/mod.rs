@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::World;
 use super::machines::{IMAGE, create, get, on_machines, on_the_wire};
-use crate::harness::{Background, Fleet, Machine, Result, Scenario, busybox, eventually};
+use crate::harness::{Background, Fleet, Machine, Result, Scenario, WIRE_MAC, busybox, eventually};
 
 pub const SCENARIOS: [Scenario<World>; 4] = [
     Scenario::apart("network-is-encrypted", || on_machines(["node-1", "worker"], encryption::story)),
@@ -22,27 +22,29 @@ pub const SCENARIOS: [Scenario<World>; 4] = [
 ];
 
 /// Every request and every response has it.
-const WORD: &str = "a-planted-word";
+pub(super) const WORD: &str = "a-planted-word";
 /// Every pod serves so many bytes, which fill many packets.
 const PAGE_BYTES: usize = 100_000;
-const DUAL_STACK: &str = "--cluster-cidr=10.244.0.0/16,fd00:10:244::/48";
+pub(super) const DUAL_STACK: &str = "--cluster-cidr=10.244.0.0/16,fd00:10:244::/48";
 
-struct Capture {
+/// Records what the machines send to each other. Clients at the wire's own end are left out.
+pub(super) struct Capture {
     file: PathBuf,
     _tcpdump: Background,
 }
 
 impl Capture {
-    fn start(fleet: &Fleet, server: &Machine) -> Result<Capture> {
+    pub fn start(fleet: &Fleet, server: &Machine) -> Result<Capture> {
         let file = server.cluster.root().join("wire.pcap");
-        let words = ["-Z", "root", "-U", "-B", "32768", "-i", "wire", "-w", &file.to_string_lossy()];
+        let between_machines = format!("not ether host {WIRE_MAC} or udp port 9");
+        let words = ["-Z", "root", "-U", "-B", "32768", "-i", "wire", "-w", &file.to_string_lossy(), &between_machines];
         let tcpdump = fleet.on_the_wire(|| Background::start("tcpdump", &words))?;
         tcpdump.until("listening on")?;
         Ok(Capture { file, _tcpdump: tcpdump })
     }
 
     /// Sends a marker, and waits for it, so that all earlier packets are in the file.
-    fn has_the_word(self, fleet: &Fleet, server: &Machine) -> Result<bool> {
+    pub fn has_the_word(self, fleet: &Fleet, server: &Machine) -> Result<bool> {
         let has = |word: &str| on_the_wire(fleet, &format!("grep -aq {word} {}", self.file.display()));
         eventually("the capture is complete", || {
             on_the_wire(fleet, &datagram("the-last-word", &server.address, ""))?;
@@ -61,7 +63,7 @@ fn datagram(word: &str, destination: &str, source: &str) -> String {
 }
 
 /// It gives each connection a random port, and lets none in.
-fn router(fleet: &Fleet, name: &str) -> Result<Machine> {
+pub(super) fn router(fleet: &Fleet, name: &str) -> Result<Machine> {
     let router = fleet.machine(name)?;
     router.shell(
         "ip link add lan up type bridge; ip address add 192.168.1.1/24 dev lan; echo 1 >/proc/sys/net/ipv4/ip_forward
@@ -71,7 +73,7 @@ fn router(fleet: &Fleet, name: &str) -> Result<Machine> {
     Ok(router)
 }
 
-fn filter(machine: &Machine, hook: &str, rules: &str) -> Result<String> {
+pub(super) fn filter(machine: &Machine, hook: &str, rules: &str) -> Result<String> {
     machine.shell(&format!(
         "nft 'add table inet test {{ chain test {{ type filter hook {hook} priority 0; {rules}; }}; }}'"
     ))

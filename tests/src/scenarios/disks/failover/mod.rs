@@ -7,7 +7,7 @@ pub mod postgres;
 use serde_json::Value;
 
 use super::get;
-use crate::harness::{Machine, Result};
+use crate::harness::{Machine, Result, require};
 
 /// The nodes of the machines `alpha` and `beta`.
 const NODES: [&str; 2] = ["node-1", "beta"];
@@ -22,17 +22,13 @@ fn home_of(server: &Machine, name: &str) -> Result<usize> {
 }
 
 /// Drops what arrives at the machine, and with `both_ways` what leaves it. Its link stays up, so nobody is told.
-fn cut_off(machine: &Machine, both_ways: bool) -> Result<()> {
+pub fn cut_off(machine: &Machine, both_ways: bool) -> Result<()> {
     let chain = |hook, rule| format!("chain {hook} {{ type filter hook {hook} priority -400; {rule} eth0 drop; }};");
     let outgoing = if both_ways { chain("postrouting", "oifname") } else { String::new() };
     let table = format!("table inet cut {{ {} {outgoing} }}", chain("prerouting", "iifname"));
     machine.shell(&format!("echo '{table}' | nft -f -")).map(drop)
 }
 
-fn reconnect(machine: &Machine) -> Result<()> {
+pub fn reconnect(machine: &Machine) -> Result<()> {
     machine.shell("nft delete table inet cut").map(drop)
-}
-
-fn require(condition: bool, otherwise: impl ToString) -> Result<()> {
-    if condition { Ok(()) } else { Err(otherwise.to_string().into()) }
 }

@@ -13,6 +13,7 @@ use nix::sched::{CloneFlags, unshare};
 use rand::SeedableRng;
 
 use crate::harness::{Result, catching};
+use crate::scenarios::machines::{seeds, steps};
 use model::Model;
 use model::Operation::{self, *};
 use operations::Site;
@@ -50,12 +51,9 @@ pub fn chosen() -> Result<()> {
     sequences.iter().try_for_each(|sequence| run_all(&[&three, *sequence].concat()))
 }
 
-/// `SEEDS` is a range such as `0..20`, and `STEPS` the length of each sequence.
 pub fn seeded() -> Result<()> {
-    let seeds = std::env::var("SEEDS").unwrap_or_else(|_| "0..3".to_owned());
-    let (first, end) = seeds.split_once("..").ok_or("SEEDS is a range, such as 0..20")?;
-    let steps: usize = std::env::var("STEPS").map_or(Ok(20), |steps| steps.parse())?;
-    for seed in first.parse()?..end.parse::<u64>()? {
+    let steps = steps()?;
+    for seed in seeds("0..3")? {
         let (mut model, mut chance) = (Model::new(), rand::rngs::StdRng::seed_from_u64(seed));
         let mut next = || {
             let operation = model.choose(&mut chance);

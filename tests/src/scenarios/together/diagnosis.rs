@@ -1,0 +1,42 @@
+//! What `keelson why` says during a fault.
+
+use std::time::{Duration, Instant};
+
+use serde_json::Value;
+
+use super::faults::Fault;
+use super::site::Site;
+use crate::harness::{eventually_within, require};
+
+/// A node is NotReady after 50 seconds.
+const TIMEOUT: Duration = Duration::from_secs(70);
+
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Diagnosis {
+    /// It has come to name the true cause first.
+    pub is_right: bool,
+    /// Before that, it has given something else as a cause, and not as a symptom.
+    pub has_misled: bool,
+}
+
+/// Asks until it names the fault, and prints what it has said. Returns `None` if there is nothing to name, or no server to ask.
+pub fn ask_why(site: &Site, fault: &Fault) -> Option<Diagnosis> {
+    let is_the_only_server = site.features.servers() == Vec::from_iter(site.victim);
+    if fault.causes.is_empty() || (fault.silences_its_machine && is_the_only_server) {
+        return None;
+    }
+    let (began, mut said, mut diagnosis) = (Instant::now(), String::new(), Diagnosis::default());
+    let _ = eventually_within(TIMEOUT, "why names the fault", || {
+        let first = serde_json::from_str::<Value>(&site.keelson("why --output=json")?)?["causes"][0].take();
+        let (reason, is_symptom) = (first["reason"].as_str().unwrap_or("nothing"), first["symptom"] == true);
+        diagnosis.is_right = fault.causes.contains(&reason);
+        diagnosis.has_misled |= !diagnosis.is_right && !is_symptom && !first.is_null();
+        if said != reason {
+            let kind = if is_symptom { "symptom" } else { "cause" };
+            println!("    why, after {:.0?}: {kind} {reason}: {}", began.elapsed(), first["message"]);
+            reason.clone_into(&mut said);
+        }
+        require(diagnosis.is_right, "it does not")
+    });
+    Some(diagnosis)
+}

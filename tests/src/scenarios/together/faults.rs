@@ -1,0 +1,165 @@
+//! What goes wrong. To add a fault, add an entry.
+
+use nix::sys::signal::Signal;
+
+use super::application::PAGE_PORT;
+use super::checks;
+use super::features::{Features, LEFT, NAMES, NODES, RIGHT};
+use super::site::Site;
+use crate::harness::{Background, Result, eventually};
+use crate::scenarios::disks::{cut_off, reconnect};
+use crate::scenarios::sites::filter;
+
+pub struct Fault {
+    pub name: &'static str,
+    /// Returns the machines that it can hit.
+    pub victims: fn(&Features) -> Vec<usize>,
+    pub begin: fn(&mut Site, usize) -> Result<()>,
+    pub end: fn(&mut Site, usize) -> Result<()>,
+    /// The reasons by which `why` names it. A fault that heals by itself has none.
+    pub causes: &'static [&'static str],
+    pub silences_its_machine: bool,
+}
+
+/// The entries differ from a fault that hits any node and heals by itself.
+const PASSING: Fault = Fault {
+    name: "",
+    victims: |_| NODES.into(),
+    begin: |_, _| Ok(()),
+    end: |_, _| Ok(()),
+    causes: &[],
+    silences_its_machine: false,
+};
+const SILENCE: Fault = Fault {
+    victims: Features::machines,
+    causes: &["NodeNotReady", "StoreMemberDown"],
+    silences_its_machine: true,
+    ..PASSING
+};
+
+pub const FAULTS: &[Fault] = &[
+    Fault { name: "a power cut", begin: pull_the_plug, end: boot, ..SILENCE },
+    Fault { name: "a short power cut", begin: pull_the_plug, end: boot, causes: &[], ..SILENCE },
+    Fault {
+        name: "a partition",
+        begin: |site, victim| cut_off(&site.machines[victim], true),
+        end: |site, victim| reconnect(&site.machines[victim]),
+        ..SILENCE
+    },
+    Fault {
+        name: "a boot without an uplink",
+        victims: |features| if features.autonomy { features.workers() } else { Vec::new() },
+        begin: boot_offline,
+        end: |site, victim| {
+            site.booting = None;
+            reconnect(&site.machines[victim]).and_then(|()| site.up(victim))
+        },
+        ..SILENCE
+    },
+    Fault {
+        name: "the death of the database's machine",
+        victims: |features| if features.fails_over() { vec![LEFT, RIGHT] } else { Vec::new() },
+        begin: |site, victim| lose_the_database(site, victim, false),
+        end: boot,
+        ..SILENCE
+    },
+    Fault {
+        name: "the death of the database's machine, and a forced deletion of its pod",
+        victims: |features| if features.fails_over() { vec![LEFT, RIGHT] } else { Vec::new() },
+        begin: |site, victim| lose_the_database(site, victim, true),
+        end: boot,
+        ..SILENCE
+    },
+    Fault { name: "a killed agent", begin: |site, victim| kill(site, victim, "nodeagent"), ..PASSING },
+    Fault { name: "a killed containerd", begin: |site, victim| kill(site, victim, "containerd"), ..PASSING },
+    Fault { name: "a killed node proxy", begin: |site, victim| kill(site, victim, "nodeproxy"), ..PASSING },
+    Fault { name: "a killed gateway", begin: |site, victim| kill(site, victim, "gateway"), ..PASSING },
+    Fault {
+        name: "a killed tunnel",
+        victims: encrypted,
+        begin: |site, victim| kill(site, victim, "tunnel"),
+        ..PASSING
+    },
+    Fault {
+        name: "a killed control plane",
+        victims: Features::servers,
+        begin: |site, victim| {
+            ["raftstore", "apiserver", "controllers"].iter().try_for_each(|it| kill(site, victim, it))
+        },
+        ..PASSING
+    },
+    Fault {
+        name: "blocked UDP",
+        victims: encrypted,
+        begin: |site, victim| block(site, victim, "udp dport 4790 drop"),
+        end: unblock,
+        ..PASSING
+    },
+    Fault {
+        name: "a blocked tunnel",
+        victims: |features| if features.encryption { features.workers() } else { Vec::new() },
+        begin: |site, victim| block(site, victim, "udp dport 4790 drop; tcp sport 6447 drop"),
+        end: unblock,
+        causes: &["PathTunnelBlocked"],
+        ..PASSING
+    },
+    Fault {
+        name: "a typo in a Service's selector",
+        victims: |features| features.servers()[..1].into(),
+        begin: |site, _| site.insist("set selector service db app=bd"),
+        end: |site, _| site.insist("set selector service db app=db"),
+        causes: &["SelectorMatchesNothing"],
+        ..PASSING
+    },
+];
+
+fn encrypted(features: &Features) -> Vec<usize> {
+    if features.encryption { NODES.into() } else { Vec::new() }
+}
+
+fn kill(site: &Site, victim: usize, process: &str) -> Result<()> {
+    let machine = &site.machines[victim];
+    machine.within(|| machine.signal(process, Signal::SIGKILL))
+}
+
+fn block(site: &Site, victim: usize, rules: &str) -> Result<()> {
+    filter(&site.machines[victim], "input", rules).map(drop)
+}
+
+fn unblock(site: &mut Site, victim: usize) -> Result<()> {
+    site.machines[victim].shell("nft delete table inet test").map(drop)
+}
+
+/// The cable goes first, since a dying process would close its connections.
+fn pull_the_plug(site: &mut Site, victim: usize) -> Result<()> {
+    cut_off(&site.machines[victim], true)?;
+    site.cut_power(victim)
+}
+
+fn boot(site: &mut Site, victim: usize) -> Result<()> {
+    site.restore_power(victim)?;
+    site.up(victim)
+}
+
+fn lose_the_database(site: &mut Site, victim: usize, deletes_the_pod: bool) -> Result<()> {
+    if site.home()? != victim {
+        site.server().keelson("volume", &["move", "db", "--to", NAMES[victim]])?;
+        checks::everything_runs(site)?;
+    }
+    pull_the_plug(site, victim)?;
+    if deletes_the_pod {
+        site.insist("delete pod db-0 --force --ignore-not-found")?;
+    }
+    site.database_leaves(victim)
+}
+
+fn boot_offline(site: &mut Site, victim: usize) -> Result<()> {
+    pull_the_plug(site, victim)?;
+    site.restore_power(victim)?;
+    let machine = &site.machines[victim];
+    cut_off(machine, true)?;
+    let up = format!("exec {}", machine.starting("up")?);
+    site.booting = Some(machine.within(|| Background::start("sh", &["-c", &up]))?);
+    let page = format!("timeout 2 busybox wget -Y off -qO- http://127.0.0.1:{PAGE_PORT}/");
+    eventually("the autonomous node starts its pods", || machine.shell(&page)).map(drop)
+}
