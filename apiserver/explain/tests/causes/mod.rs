@@ -45,7 +45,8 @@ fn check(variant: &str, case: &str) -> Result<(), String> {
     let only_looks = ["see ", "run `", "ask ", "tell "].iter().any(|verb| report.causes[0].advice().starts_with(verb));
     ensure(only_looks || !report.causes[0].is_symptom(), "the advice for a symptom says where to look", &report)?;
     let is_listed = !report.causes[0].is_advisory && broken.setting("unlisted").is_empty();
-    let expected = is_listed.then(|| broken.setting("listed").pop().unwrap_or(report.causes[0].cause.reason()));
+    let mut expected = broken.setting("listed");
+    expected.extend((is_listed && expected.is_empty()).then(|| report.causes[0].cause.reason()));
     ensure(overview.causes.iter().map(|it| it.cause.reason()).eq(expected), "the overview", &overview)
 }
 
