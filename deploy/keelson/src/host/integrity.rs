@@ -45,16 +45,13 @@ impl Damage {
     }
 }
 
-/// For `keelson status`. It includes the offline cache, whose damage stops no start.
+/// For `keelson status`.
 pub fn problems(layout: &Layout, cluster: &Cluster) -> Vec<String> {
     let line = |damage: Damage| match damage.remedy {
         Remedy::Manual(hint) => format!("{}; {hint}", damage.text()),
         Remedy::Remove(_) => format!("{}; `keelson up` repairs that", damage.text()),
     };
-    let found = find(layout, cluster);
-    let mut lines = found.map_or_else(|error| vec![error.to_string()], |found| found.into_iter().map(line).collect());
-    lines.extend(super::offline_cache::problems(layout, cluster));
-    lines
+    find(layout, cluster).map_or_else(|error| vec![error.to_string()], |found| found.into_iter().map(line).collect())
 }
 
 /// Before a start: repairs what can be repaired, and fails on the rest.

@@ -4,7 +4,7 @@ pub mod arguments;
 pub mod health;
 pub mod integrity;
 pub mod logs;
-mod offline_cache;
+pub mod offline_cache;
 pub mod permissions;
 pub mod person;
 pub mod prompt;

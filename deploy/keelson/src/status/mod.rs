@@ -18,7 +18,7 @@ use keelson_supervisor::store::{Access, Report, is_witness, records};
 use keelson_supervisor::{api, hangs, machine, manifests};
 use serde::Serialize;
 
-use crate::host::{health, integrity, logs};
+use crate::host::{health, integrity, logs, offline_cache};
 use crate::{doctor, fleet, images, store, wireguard};
 use standing::Standing;
 
@@ -158,6 +158,7 @@ pub async fn status(layout: &Layout, format: Format) -> Result<()> {
     status.notes.extend(nodes.into_iter().flatten().filter_map(disk_pressure));
     status.notes.extend(crate::volume::status::notes(layout, nodes).await);
     status.problems.extend(integrity::problems(layout, &cluster));
+    status.problems.extend(offline_cache::problems(layout, &cluster));
     if supervisor_running {
         status.of_cluster.extend(pod_traffic::problems(&cluster));
     }
