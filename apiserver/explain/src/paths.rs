@@ -28,9 +28,11 @@ pub enum Symptom {
     Closed(BTreeSet<u32>),
     /// The same, while the machine replies to echoes, and so something filters these ports.
     Filtered(BTreeSet<u32>),
-    /// The tunnels and the Nodes report these three.
+    /// The tunnels and the Nodes report these four.
     NoKey,
     NoTunnelPath,
+    /// The tunnel finds no path to a node that gives no other sign of life either.
+    SilentPeer,
     NoHandshake,
     RouteBlocked,
     TunnelBlocked,

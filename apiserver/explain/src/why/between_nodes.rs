@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use apiserver_core::backups::LEASES;
 use keelson_questions::findings::Finding as Found;
 
 use super::prelude::*;
@@ -11,6 +12,7 @@ use crate::paths::{Fault, Survey, Symptom};
 const MAX_NODES: usize = 64;
 /// So many nodes of a fault are searched for changes.
 const MAX_INVOLVED: usize = 3;
+const NODE_LEASES: &str = "kube-node-lease";
 
 pub fn add_to(inquiry: &Inquiry, asked: Option<&Meta>, problems: &mut Vec<Problem>) {
     let (mut followed, node) = (inquiry.nodes.take(), asked.filter(|it| it.group_and_kind() == ("", "Node")));
@@ -86,11 +88,22 @@ fn add_tunnels(inquiry: &Inquiry, wanted: &[&str], survey: &mut Survey) {
         broken.extend(without_key.iter().map(|to| (Symptom::NoKey, from, to)));
         // A node is believed only about its own tunnel.
         broken.extend(inquiry.sources.findings(from).into_iter().flatten().filter_map(|finding| match finding {
-            Found::NoTunnelPath { to, .. } if with_key.contains(to) => Some((Symptom::NoTunnelPath, from, to)),
+            Found::NoTunnelPath { to, .. } if with_key.contains(to) => {
+                Some((if is_alive(inquiry, to) { Symptom::NoTunnelPath } else { Symptom::SilentPeer }, from, to))
+            }
             Found::NoHandshake { to, .. } if with_key.contains(to) => Some((Symptom::NoHandshake, from, to)),
             _ => None,
         }));
     }
     broken.retain(|(_, from, to)| wanted.is_empty() || wanted.iter().any(|node| node == from || node == to));
     survey.add_reported(broken);
+}
+
+/// Returns true if the node's agent has responded, or has renewed its lease since the question was asked. That goes past the tunnel.
+///
+/// A machine that has just lost its power is Ready for most of a minute, and the tunnels find no path to it.
+fn is_alive(inquiry: &Inquiry, node: &str) -> bool {
+    let renewed =
+        || Some(Time::from(inquiry.get(LEASES, NODE_LEASES, node).found()?["spec"]["renewTime"].as_str()?.to_owned()));
+    inquiry.sources.findings(node).is_some() || renewed().is_some_and(|time| inquiry.age(time) <= 0)
 }

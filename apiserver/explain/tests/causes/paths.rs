@@ -42,7 +42,7 @@ const HEALTHY: [&str; 0] = [];
 
 #[test]
 fn a_new_cause_gets_a_test_in_this_file_or_a_case_of_nodes() {
-    assert_eq!(PathCause::VARIANTS.len(), 13);
+    assert_eq!(PathCause::VARIANTS.len(), 14);
 }
 
 #[test]

@@ -27,6 +27,9 @@ causes! {
         "see `sudo keelson status`, `sudo keelson logs tunnel` and `sudo nft list ruleset` at both ends";
     NoTunnelPath(ends: Fault) as PathTunnelBlocked:
         "the tunnel (WireGuard) finds no path {ends}, neither directly nor through a relay", "{OPEN_TUNNEL}";
+    SilentPeer(ends: Fault) as PathTunnelBlocked [Symptom]:
+        ("the tunnel (WireGuard) finds no path {ends}, and nothing else was heard of {}", List::from_iter(ends.receivers())),
+        "see whether that machine is on and connected; if so, `sudo keelson status` there shows its tunnel";
     NoHandshake(ends: Fault) as PathTunnelBlocked [Symptom]: "the tunnel (WireGuard) has a path {ends}, and no handshake", "{SEE_TUNNEL}";
     NoKey(ends: Fault) as PathTunnelBlocked [Symptom]:
         ("the pod network is encrypted at one end only {ends}: there is no WireGuard key of {}", List::from_iter(ends.receivers())),
@@ -59,6 +62,7 @@ impl From<Fault> for PathCause {
             Symptom::Filtered(ports) => Self::PortFiltered(fault, ports),
             Symptom::NoKey => Self::NoKey(fault),
             Symptom::NoTunnelPath => Self::NoTunnelPath(fault),
+            Symptom::SilentPeer => Self::SilentPeer(fault),
             Symptom::NoHandshake => Self::NoHandshake(fault),
             Symptom::TunnelBlocked if fault.paths.iter().any(is_in_tunnel) => Self::WireGuardBlocked(fault),
             Symptom::TunnelBlocked => Self::PathTunnelBlocked(fault),
