@@ -8,7 +8,7 @@ use super::application::{self, PAGE_PORT, sql};
 use super::features::{Features, LEFT, NAMES, NODES, RIGHT};
 use super::site::Site;
 use crate::harness::{Result, require};
-use crate::scenarios::machines::until;
+use crate::scenarios::machines::{get, until};
 
 type Claim = Box<dyn FnOnce(&Site) -> Result<()>>;
 
@@ -30,6 +30,7 @@ pub const COMMANDS: &[Command] = &[
     Command { name: "a backup", is_possible: ALWAYS, run: back_up },
     Command { name: "a new image", is_possible: ALWAYS, run: push_image },
     Command { name: "a shared setting", is_possible: ALWAYS, run: apply_setting },
+    Command { name: "a shared setting with a typo", is_possible: |_, has_fault| !has_fault, run: apply_typo },
     Command { name: "a renewal of certificates", is_possible: ALWAYS, run: renew_certificates },
     Command {
         name: "a switch of the encryption",
@@ -106,10 +107,22 @@ fn push_image(site: &mut Site, number: u16) -> Result<Claim> {
     }))
 }
 
+fn apply(site: &Site, settings: &str) -> Result<String> {
+    let directory = tempfile::tempdir()?;
+    std::fs::write(directory.path().join("config.yaml"), settings)?;
+    site.keelson(&format!("config apply {}", directory.path().display()))
+}
+
+fn apply_typo(site: &mut Site, _: u16) -> Result<Claim> {
+    let database = || Result::Ok(get(site.server(), "pod db-0")?["metadata"]["uid"].take());
+    let before = database()?;
+    require(apply(site, "nodeagent: {system-reserved: {memory: 900Gi}}").is_err(), "the rollout has taken the typo")?;
+    observed(require(database()? == before, "the database was evicted"))
+}
+
 fn apply_setting(site: &mut Site, number: u16) -> Result<Claim> {
-    let (directory, pods) = (tempfile::tempdir()?, (50 + number % 50).to_string());
-    std::fs::write(directory.path().join("config.yaml"), format!("nodeagent: {{max-pods: {pods}}}"))?;
-    site.keelson(&format!("config apply {}", directory.path().display()))?;
+    let pods = 50 + number % 50;
+    apply(site, &format!("nodeagent: {{max-pods: {pods}}}"))?;
     Ok(Box::new(move |site| {
         until(NODES.len(), &format!("[{pods}]"), || {
             site.kubectl("get nodes --output=go-template={{range.items}}[{{.status.capacity.pods}}]{{end}}")

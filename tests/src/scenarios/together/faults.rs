@@ -1,10 +1,11 @@
 //! What goes wrong. To add a fault, add an entry.
 
 use nix::sys::signal::Signal;
+use serde_json::json;
 
 use super::application::PAGE_PORT;
 use super::checks;
-use super::features::{Features, LEFT, NAMES, NODES, RIGHT};
+use super::features::{FIRST, Features, LEFT, NAMES, NODES, RIGHT};
 use super::site::Site;
 use crate::harness::{Background, Result, eventually};
 use crate::scenarios::disks::{cut_off, reconnect};
@@ -105,10 +106,24 @@ pub const FAULTS: &[Fault] = &[
     },
     Fault {
         name: "a typo in a Service's selector",
-        victims: |features| features.servers()[..1].into(),
+        victims: |_| vec![FIRST],
         begin: |site, _| site.insist("set selector service db app=bd"),
         end: |site, _| site.insist("set selector service db app=db"),
         causes: &["SelectorMatchesNothing"],
+        ..PASSING
+    },
+    Fault {
+        name: "a typo in a policy",
+        victims: |features| Vec::from_iter(features.policies.then_some(FIRST)),
+        begin: |site, _| allow_port(site, 5423),
+        end: |site, _| allow_port(site, 5432),
+        causes: &["IngressDenied"],
+        ..PASSING
+    },
+    Fault {
+        name: "a new public address",
+        victims: |features| if features.nat { features.workers() } else { Vec::new() },
+        begin: Site::change_public_address,
         ..PASSING
     },
 ];
@@ -120,6 +135,11 @@ fn encrypted(features: &Features) -> Vec<usize> {
 fn kill(site: &Site, victim: usize, process: &str) -> Result<()> {
     let machine = &site.machines[victim];
     machine.within(|| machine.signal(process, Signal::SIGKILL))
+}
+
+fn allow_port(site: &Site, port: u16) -> Result<()> {
+    let patch = json!([{ "op": "add", "path": "/spec/ingress/0/ports", "value": [{ "port": port }] }]);
+    site.insist(&format!("patch networkpolicy db --type=json --patch={patch}"))
 }
 
 fn block(site: &Site, victim: usize, rules: &str) -> Result<()> {

@@ -29,7 +29,8 @@ pub const SCENARIO: Scenario<World> =
     Scenario::apart("an-application-sequence", || run(SHORT_SEED, 3).map(drop)).slow();
 pub const LONG: Scenario<World> = Scenario::apart("application-sequences", seeded);
 
-const SHORT_SEED: u64 = 0;
+/// It has encryption without NAT, dual stack, a standby, schedules and policies.
+const SHORT_SEED: u64 = 5;
 
 struct Step {
     /// A fault, and the number of the machine that it hits.

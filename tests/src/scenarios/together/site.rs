@@ -142,6 +142,13 @@ impl Site {
         self.disk(number).map_or(Ok(()), |disk| mount(machine, disk, true))
     }
 
+    /// Moves a machine's router to the other of its two addresses, as a provider does.
+    pub fn change_public_address(&mut self, number: usize) -> Result<()> {
+        let (_, router) = self.routers.iter_mut().find(|(owner, _)| *owner == number).ok_or("it has no router")?;
+        let (network, host) = router.address.rsplit_once('.').ok_or("an IPv4 address")?;
+        router.move_to(&format!("{network}.{}", host.parse::<u8>()? ^ 64))
+    }
+
     pub fn up(&self, number: usize) -> Result<()> {
         let machine = &self.machines[number];
         if number == WITNESS { machine.keelson("up", &[]) } else { machine.up() }.map(drop)
