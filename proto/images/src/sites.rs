@@ -1,7 +1,5 @@
 //! Where nodes stand. The lines between sites are slow, and a site may lose its line.
 
-use std::net::IpAddr;
-
 const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 const SERVER_LABEL: &str = "node-role.kubernetes.io/control-plane";
 
@@ -21,11 +19,10 @@ pub struct Node {
 }
 
 impl Node {
-    /// `address` is the node's primary one.
-    pub fn new<'a>(name: &str, label: impl Fn(&str) -> Option<&'a str>, address: Option<IpAddr>) -> Node {
+    pub fn new<'a>(name: &str, label: impl Fn(&str) -> Option<&'a str>, is_behind_nat: bool) -> Node {
         let site = match label(ZONE_LABEL).filter(|zone| !zone.is_empty()) {
             Some(zone) => Site::Zone(zone.to_owned()),
-            None if address.is_some_and(|address| keelson_mesh::is_overlay_address(name, address)) => Site::BehindNat,
+            None if is_behind_nat => Site::BehindNat,
             None => Site::Unnamed,
         };
         Node { name: name.to_owned(), site, is_server: label(SERVER_LABEL).is_some() }

@@ -103,10 +103,9 @@ fn a_blob_is_fetched_from_the_nearest_holder() {
 
 #[test]
 fn a_node_behind_nat_is_at_another_site_unless_its_zone_says_where() {
-    let (overlay, own) = (keelson_mesh::overlay_address("a", false), [192, 0, 2, 1].into());
-    let site = |zone: Option<&str>, address| Node::new("a", |_| zone, Some(address)).site;
-    assert_eq!([site(None, overlay), site(None, own)], [Site::BehindNat, Site::Unnamed]);
-    assert_eq!(site(Some("home"), overlay), site(Some("home"), own));
+    let site = |zone: Option<&str>, is_behind_nat| Node::new("a", |_| zone, is_behind_nat).site;
+    assert_eq!([site(None, true), site(None, false)], [Site::BehindNat, Site::Unnamed]);
+    assert_eq!(site(Some("home"), true), site(Some("home"), false));
 }
 
 #[test]

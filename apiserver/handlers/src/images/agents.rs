@@ -31,7 +31,8 @@ pub fn ready_nodes(cluster: &Cluster) -> Ready {
     };
     let located = |node: &Value| {
         let address = cloud::primary_ip(node).and_then(|address| address.parse().ok());
-        Node::new(meta::name(node), |key| meta::label(node, key), address)
+        let is_behind_nat = address.is_some_and(|address| keelson_mesh::is_overlay_address(meta::name(node), address));
+        Node::new(meta::name(node), |key| meta::label(node, key), is_behind_nat)
     };
     Ready(of_nodes(cluster, |node| is_ready(node).then(|| located(node))))
 }

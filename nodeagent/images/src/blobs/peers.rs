@@ -53,7 +53,7 @@ impl Peers {
 
     fn own_node(&self) -> sites::Node {
         let known = self.nodes.get("", &self.own_name).map(|node| locate(&node));
-        known.unwrap_or_else(|| sites::Node::new(&self.own_name, |_| None, None))
+        known.unwrap_or_else(|| sites::Node::new(&self.own_name, |_| None, false))
     }
 
     /// Returns the first other node of this site that says that it has a blob.
@@ -128,8 +128,9 @@ impl Peers {
 
 fn locate(node: &Node) -> sites::Node {
     let label = |key: &str| node.metadata.labels.as_ref()?.get(key).map(String::as_str);
-    let address = keelson_client::cloud::node_ips(node).first().copied();
-    sites::Node::new(node.metadata.name.as_deref().unwrap_or_default(), label, address)
+    let name = node.metadata.name.as_deref().unwrap_or_default();
+    let is_overlay = |address: &_| keelson_mesh::is_overlay_address(name, *address);
+    sites::Node::new(name, label, keelson_client::cloud::node_ips(node).first().is_some_and(is_overlay))
 }
 
 fn is_ready(node: &Node) -> bool {
