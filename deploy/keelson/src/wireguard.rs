@@ -6,7 +6,7 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::Node;
 use keelson_cli::{Error, Result, in_time, retry, say};
 use keelson_client::{Client, Patch};
-use keelson_mesh::{ANNOTATION, PORT, RELAY_PORT, Report, is_overlay_address};
+use keelson_mesh::{ANNOTATION, PORT, Report, is_overlay_address};
 use keelson_supervisor::api;
 use keelson_supervisor::cluster::{Cluster, Layout};
 use keelson_supervisor::daemon::encryption;
@@ -106,7 +106,8 @@ pub fn reports(layout: &Layout, cluster: &Cluster) -> Reports {
         .collect()
 }
 
-pub fn problems(cluster: &Cluster, reports: &Reports, node: &Node) -> Vec<String> {
+/// Compares what the node and this machine do about encryption.
+pub fn problems(cluster: &Cluster, node: &Node) -> Vec<String> {
     let peer = name(node);
     match (cluster.networking.is_encrypted(), has_key(node)) {
         _ if cluster.is_trial || !api::is_ready(node) => Vec::new(),
@@ -116,11 +117,7 @@ pub fn problems(cluster: &Cluster, reports: &Reports, node: &Node) -> Vec<String
         (false, true) => {
             vec![format!("node {peer} encrypts and this machine does not; on a server: keelson up --encrypt-network")]
         }
-        _ => {
-            let broken = reports.iter().filter(|(_, report)| report.peers.get(&peer).is_some_and(|path| !path.works()));
-            let remedy = format!("open UDP port {PORT} of either, or TCP port {RELAY_PORT} of the servers");
-            broken.map(|(own, _)| format!("WireGuard does not get from {own} to {peer}; {remedy}")).collect()
-        }
+        _ => Vec::new(),
     }
 }
 

@@ -166,8 +166,7 @@ pub async fn status(layout: &Layout, format: Format) -> Result<()> {
     status.wireguard = wireguard::reports(layout, &cluster);
     for node in nodes.into_iter().flatten() {
         status.findings.extend(findings::of_tunnels(&cluster, &status.wireguard, node));
-        // Without reports, only the keys are compared.
-        status.of_cluster.extend(wireguard::problems(&cluster, &wireguard::Reports::new(), node));
+        status.of_cluster.extend(wireguard::problems(&cluster, node));
     }
     for (url, nodes) in servers {
         let error = nodes.err().map(|error| error.to_string());
