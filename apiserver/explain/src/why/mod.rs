@@ -113,6 +113,10 @@ fn report(
     between_nodes::add_to(&inquiry, object, &mut finding.problems);
     let mut causes =
         finding::merged(view, nodes::store(&inquiry, object.is_none()).into_iter().chain(finding.problems));
+    if object.is_none() {
+        // A workload's symptom may follow from any cause in the list. That of a node or of the store does not.
+        causes.sort_by_key(|problem| problem.is_symptom() && !problem.object.namespace.is_empty());
+    }
     if causes.len() > MAX_CAUSES {
         view.note(format!("{} more are not shown.", counted(causes.len() - MAX_CAUSES, "cause")));
         causes.truncate(MAX_CAUSES);
@@ -124,7 +128,10 @@ fn report(
     let told = changes::add_to(&inquiry, causes.iter_mut().take(WITH_CHANGES));
     for problem in causes.iter_mut().take(WITH_CHANGES) {
         symptoms::rule_out_nodes(&inquiry, problem);
-        timeline::add_to(&inquiry, problem, &told);
+        // An overview has room for one change, which would pass for the cause in the place of the object's own.
+        if object.is_some() || !problem.details.iter().any(causes::Detail::is_change) {
+            timeline::add_to(&inquiry, problem, &told);
+        }
     }
     let (object, healthy) = (object.map(Meta::to_ref), causes.is_empty());
     Ok(Report { object, state: finding.state, healthy, allowed, causes, notes: view.notes() })

@@ -78,3 +78,9 @@ lines! {
                 which shows what else goes back with the {} since", counted(later, "change")),
         });
 }
+
+impl Detail {
+    pub fn is_change(&self) -> bool {
+        matches!(self, Detail::Created(..) | Detail::Deleted(..) | Detail::Replaced(..) | Detail::Changed(..))
+    }
+}
