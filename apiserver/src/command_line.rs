@@ -37,6 +37,9 @@ pub struct CommandLine {
     /// Only check whether a new API server with these flags and those of the store could read each other's Secrets
     #[arg(long)]
     compare_encryption: bool,
+    /// Only write the objects of the standard input into the store, for `keelson import`
+    #[arg(long, hide = true)]
+    import: bool,
     #[command(flatten)]
     gate: gate::Flags,
     /// IP address that one of the API servers with this flag holds at a time, on its interface in the same subnet
@@ -95,7 +98,12 @@ impl CommandLine {
             return Ok(());
         }
         if self.compare_encryption {
-            return server::compare_encryption(&self.options, self.encryption.load()?, &process).await;
+            let store = server::open_store(&self.options, self.encryption.load()?, &process).await?;
+            return Ok(crate::listeners::peer_encryption::before_joining(&store).await?);
+        }
+        if self.import {
+            return crate::import::load(&server::open_store(&self.options, self.encryption.load()?, &process).await?)
+                .await;
         }
         let mut security = Security {
             skips_encryption_check: self.skip_encryption_check,

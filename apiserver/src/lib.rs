@@ -15,6 +15,7 @@ mod command_line;
 mod controllers;
 #[doc(hidden)]
 pub mod embedded;
+mod import;
 mod log_filter;
 mod options;
 mod process;

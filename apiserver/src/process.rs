@@ -5,7 +5,7 @@
 use std::process::ExitCode;
 
 pub fn process() -> ExitCode {
-    if let Some(outcome) = crate::check_encryption::if_asked() {
+    if let Some(outcome) = crate::check_encryption::if_asked().or_else(crate::import::check_if_asked) {
         return outcome;
     }
     let command_line: crate::CommandLine = keelson_process::configuration::parse();

@@ -209,14 +209,14 @@ fn store_endpoints(options: &Options) -> Result<Endpoints, storage::Configuratio
     Endpoints::new(&options.etcd_servers, &tls)
 }
 
-pub(crate) async fn compare_encryption(
+/// Connects to the store, for a run that serves nothing.
+pub(crate) async fn open_store(
     options: &Options,
     config: encryption::flags::Config,
     process: &Process,
-) -> Result<(), keelson_process::BoxError> {
+) -> Result<Store, Error> {
     let encryption = Encryption::start(config, stored_resources(&Registry::new(kinds::all())), process).await;
-    let store = Store::start(store_endpoints(options)?, drop).encrypted(encryption);
-    Ok(listeners::peer_encryption::before_joining(&store).await?)
+    Ok(Store::start(store_endpoints(options)?, drop).encrypted(encryption))
 }
 
 /// What is read from files before anything is started, so that a wrong path ends the process at once.

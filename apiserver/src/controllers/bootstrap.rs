@@ -33,17 +33,24 @@ pub async fn keep(pipeline: &Arc<Pipeline>, made: impl FnOnce()) {
 async fn begin(pipeline: &Arc<Pipeline>) {
     let namespaces = pipeline.registry.served("", "v1", "namespaces");
     if namespaces.is_some_and(|kind| pipeline.cache.get(&kind, "", NAMESPACES[0]).is_none()) {
-        for (name, provisioner) in [(directories::CLASS, directories::PROVISIONER), (sized::CLASS, sized::PROVISIONER)]
-        {
-            persist(pipeline, "storage.k8s.io", "v1", "storageclasses", "", name, storage_class(name, provisioner))
-                .await;
+        for (group, resource, class) in classes() {
+            let name = keelson_objects::meta::name(&class).to_owned();
+            persist(pipeline, group, "v1", resource, "", &name, class).await;
         }
-        let class = json!({
-            "metadata": { "name": "keelson", "annotations": { "ingressclass.kubernetes.io/is-default-class": "true" } },
-            "spec": { "controller": "keelson.dev/gateway" },
-        });
-        persist(pipeline, "networking.k8s.io", "v1", "ingressclasses", "", "keelson", class).await;
     }
+}
+
+/// Returns the StorageClasses and the IngressClass of a new cluster, each with its group and resource.
+pub fn classes() -> [(&'static str, &'static str, Value); 3] {
+    let ingress_class = json!({
+        "metadata": { "name": "keelson", "annotations": { "ingressclass.kubernetes.io/is-default-class": "true" } },
+        "spec": { "controller": "keelson.dev/gateway" },
+    });
+    [
+        ("storage.k8s.io", "storageclasses", storage_class(directories::CLASS, directories::PROVISIONER)),
+        ("storage.k8s.io", "storageclasses", storage_class(sized::CLASS, sized::PROVISIONER)),
+        ("networking.k8s.io", "ingressclasses", ingress_class),
+    ]
 }
 
 fn storage_class(name: &str, provisioner: &str) -> Value {

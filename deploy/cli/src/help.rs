@@ -10,6 +10,7 @@ const GROUPS: [(&str, &[(&str, &str)]); 7] = [
         "Run this machine",
         &[
             ("up", "Create or start the cluster, and apply its configuration"),
+            ("import", "Take over a cluster of k3s or kubeadm, or go back to it"),
             ("down", "Stop the cluster, and keep its data"),
             ("status", "Show processes, store members and nodes"),
             ("config", "Show the settings in force, or change those of all machines"),

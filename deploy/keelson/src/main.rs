@@ -11,6 +11,7 @@ mod down;
 mod fleet;
 mod host;
 mod images;
+mod import;
 mod join;
 mod keys;
 mod node;
@@ -61,6 +62,8 @@ struct Root {
 enum Action {
     /// Create or start the cluster, and apply changes of its configuration. Safe to run at any time
     Up(With<Root, up::Options>),
+    /// Take over a cluster of k3s or kubeadm with its objects, keys, volumes and images, or go back to it
+    Import(With<Root, import::Options>),
     /// Stop the cluster's processes and containers, and keep its data
     Down(With<Root, down::Options>),
     /// Print a kubeconfig for another machine or user
@@ -224,7 +227,14 @@ async fn act(action: Action) -> Result<()> {
             upgrade::hand_over(&layout, std::env::args_os().skip(1))?;
             up::up(&layout, options).await
         }
-        Action::Down(it) => down::down(&layout(it.cluster)?, &it.options).await,
+        Action::Import(it) => import::import(&layout(it.cluster)?, &it.options).await,
+        Action::Down(With { cluster: location, options }) => {
+            let layout = layout(location)?;
+            if options.purge {
+                import::refuse_purge(&layout)?;
+            }
+            down::down(&layout, &options).await
+        }
         Action::Node(it) => node::act(&layout(it.cluster)?, it.options.action).await,
         Action::Kubeconfig(it) => kubeconfig::print(&layout(it.cluster)?, &it.options),
         Action::Token(it) => token::act(&layout(it.cluster)?, it.options.action).await,

@@ -52,6 +52,17 @@ async fn sync(cluster: &Cluster) -> Result<(), StatusError> {
     put_right(cluster, &NodePorts(cluster.node_port_range()), &with_ports, &ports).await
 }
 
+/// Returns the store's keys and values that reserve a Service's addresses and node ports.
+pub fn claims_of(service: &Value) -> Vec<(String, Value)> {
+    fn claim<T: Things>(thing: &str, holder: &Holder) -> (String, Value) {
+        (format!("{}{thing}", T::PREFIX), T::claim(thing, holder, &time::now_seconds()))
+    }
+    let [namespace, name] = ["namespace", "name"].map(|field| service.sub("metadata").text(field).to_owned());
+    let (holder, held) = (Holder { namespace, name, ..Holder::default() }, Held::of(service));
+    let addresses = held.addresses.iter().map(|address| claim::<Addresses>(address, &holder));
+    addresses.chain(held.ports.iter().map(|port| claim::<NodePorts>(&port.to_string(), &holder))).collect()
+}
+
 fn address_claims(addresses: &Snapshot) -> Vec<Claim> {
     let claim = |address: &Value, revision| {
         let parent = address.at(&["spec", "parentRef"]);

@@ -21,7 +21,7 @@ pub struct Resource {
     pub resource: String,
     pub kind: String,
     pub is_namespaced: bool,
-    pub(crate) can_be_listed: bool,
+    pub can_be_listed: bool,
     /// All that it may be called, in lower case.
     names: Vec<String>,
     /// Such as `all`.

@@ -20,8 +20,8 @@ use credentials::Session;
 use kubeconfig::Context;
 
 pub use credentials::USER_AGENT;
-pub(crate) use discovery::{Resource, resources_named};
-pub use discovery::{Target, split_object};
+pub(crate) use discovery::resources_named;
+pub use discovery::{Resource, Target, split_object};
 pub use options::{Options, variable};
 
 /// A little longer than the API server's own, whose error says more.
@@ -42,7 +42,7 @@ pub fn keelson_path(route: &str, query: &[(&str, &str)]) -> String {
 }
 
 /// Appends the parameters that are not empty.
-pub(crate) fn with_query(path: &str, query: &[(&str, &str)]) -> String {
+pub fn with_query(path: &str, query: &[(&str, &str)]) -> String {
     let mut url = Url::parse("https://server").expect("a constant URL");
     url.query_pairs_mut().extend_pairs(query.iter().filter(|(_, value)| !value.is_empty()));
     format!("{path}?{}", url.query().unwrap_or_default())

@@ -6,7 +6,7 @@
 mod amend;
 mod command_line;
 mod file;
-mod k3s;
+pub mod k3s;
 pub mod node_metadata;
 mod settings;
 pub mod shared;

@@ -31,7 +31,7 @@ const MAX_GRACE: u32 = 3600;
 pub struct Options {
     /// Also delete the cluster: its data, configuration, mounts, namespaces, cgroups, links, routes, nft tables
     #[arg(long)]
-    purge: bool,
+    pub purge: bool,
     /// Do not ask before the purge deletes volumes; without a terminal it never does
     #[arg(long, short, requires = "purge")]
     yes: bool,
@@ -51,10 +51,7 @@ pub async fn down(layout: &Layout, options: &Options) -> Result<()> {
     let grace = options.grace_period.unwrap_or(if purge { SHORT_GRACE } else { MAX_GRACE });
     let Some(cluster) = Cluster::load(layout)? else {
         if purge && Mark::Joining.is_set(layout) {
-            mounts::unmount(|table| in_the_way(layout, table))?;
-            for directory in [layout.pki(), layout.state(), layout.runtime(), layout.logs(), layout.configuration()] {
-                files::remove_with_parents(&directory, layout.root())?;
-            }
+            remove(layout).await?;
         }
         say!("There is no cluster below {}.", layout.root().display());
         return Ok(());
@@ -69,18 +66,8 @@ pub async fn down(layout: &Layout, options: &Options) -> Result<()> {
         let unmounted = spared(layout, &Table::read()?);
         volumes::confirm_purge(layout, &cluster, &unmounted, options.yes).await?;
     }
-    unit::cancel_start(layout)?;
-    let with_volumes = if grace > 0 { handover::to_standbys(layout, &cluster, grace).await } else { Vec::new() };
     let mut progress = Progress::new(if purge { 5 } else { 3 });
-    let facts = machine::facts();
-    progress.step("Stopping the containers", stop_containers(layout, &cluster, &facts, grace)).await?;
-    handover::send_last_writes(layout, &cluster, &facts, &with_volumes).await;
-    let stopped = progress.step("Stopping the processes", daemon::stop(layout, &cluster, &facts)).await;
-    let erased = erase_keys(layout, &cluster).await;
-    stopped?;
-    progress.step("Unmounting the pods' volumes", unmount::all(layout, &cluster)).await?;
-    erased?;
-    daemon::check_no_container_is_left(&cluster).await?;
+    stop_cluster(layout, &cluster, grace, &mut progress).await?;
     let table = Table::read()?;
     if !purge {
         say!("\nThe cluster is stopped. `keelson up` starts it again; `keelson down --purge` removes it.");
@@ -104,6 +91,37 @@ pub async fn down(layout: &Layout, options: &Options) -> Result<()> {
         say!("\nLinks are not followed. Remove the cluster's files yourself from: {}", listed(&linked));
     }
     Ok(())
+}
+
+async fn stop_cluster(layout: &Layout, cluster: &Cluster, grace: u32, progress: &mut Progress) -> Result<()> {
+    unit::cancel_start(layout)?;
+    let with_volumes = if grace > 0 { handover::to_standbys(layout, cluster, grace).await } else { Vec::new() };
+    let facts = machine::facts();
+    progress.step("Stopping the containers", stop_containers(layout, cluster, &facts, grace)).await?;
+    handover::send_last_writes(layout, cluster, &facts, &with_volumes).await;
+    let stopped = progress.step("Stopping the processes", daemon::stop(layout, cluster, &facts)).await;
+    let erased = erase_keys(layout, cluster).await;
+    stopped?;
+    progress.step("Unmounting the pods' volumes", unmount::all(layout, cluster)).await?;
+    erased?;
+    daemon::check_no_container_is_left(cluster).await
+}
+
+/// Stops the cluster, if there is one, and gives no advice. `grace` is in seconds.
+pub async fn stop(layout: &Layout, grace: u32) -> Result<()> {
+    let Some(cluster) = Cluster::load(layout)? else { return Ok(()) };
+    stop_cluster(layout, &cluster, grace, &mut Progress::unnumbered()).await
+}
+
+/// Removes a stopped cluster, or the files of one that was never completed, without asking.
+pub async fn remove(layout: &Layout) -> Result<()> {
+    if let Some(cluster) = Cluster::load(layout)? {
+        remove_kernel_state(layout, &cluster).await?;
+        return remove_files(layout, &cluster);
+    }
+    mounts::unmount(|table| in_the_way(layout, table))?;
+    let directories = [layout.pki(), layout.state(), layout.runtime(), layout.logs(), layout.configuration()];
+    directories.iter().try_for_each(|directory| files::remove_with_parents(directory, layout.root()))
 }
 
 fn points(mounts: Vec<&Mount>) -> Vec<PathBuf> {

@@ -56,6 +56,7 @@ pub struct Options {
 }
 
 pub async fn join(layout: &Layout, options: Options) -> Result<()> {
+    Mark::Importing.refuse(layout)?;
     let binaries = machine::binaries(options.binaries.as_deref())?;
     // Only the cluster knows whether the token makes a worker or a server.
     let mut progress = Progress::unnumbered();
@@ -132,6 +133,15 @@ pub async fn join(layout: &Layout, options: Options) -> Result<()> {
         up::work(layout, &cluster, &mut Progress::new(up::WORKER_STEPS)).await?;
     }
     upgrade::remember(layout, &cluster)
+}
+
+/// Fails unless the cluster would let this machine in under that name. Nothing is changed.
+pub async fn try_token(options: &Options, name: &str) -> Result<()> {
+    let kind = Kind { is_witness: false, is_behind_nat: false };
+    match ask(&options.server, &options.token, name, options.addresses.given()?, 0, None, kind).await {
+        Ok(_) => Ok(()),
+        Err(Failure::OtherCluster(error) | Failure::Other(error)) => Err(error),
+    }
 }
 
 /// None: the machine goes on with what it has.

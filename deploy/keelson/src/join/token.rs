@@ -1,5 +1,7 @@
 //! `keelson token`: creates, lists and revokes the tokens with which machines join.
 
+use std::net::SocketAddr;
+
 use clap::Subcommand;
 use jiff::{SignedDuration, Timestamp};
 use keelson_cli::{Error, Result, output};
@@ -52,7 +54,7 @@ pub async fn act(layout: &Layout, action: TokenAction) -> Result<()> {
     trial::refuse(&cluster)?;
     superseded::refuse(layout, &cluster)?;
     match action {
-        TokenAction::Create { role, ttl } => create(layout, role, ttl).await,
+        TokenAction::Create { role, ttl } => create(layout, &cluster, role, ttl).await,
         TokenAction::List => {
             let mut lines = vec![format!("{:<10} {:<8} EXPIRES", "TOKEN", "ROLE")];
             lines.extend(kept(layout).iter().map(|(id, kept)| {
@@ -72,7 +74,8 @@ pub async fn act(layout: &Layout, action: TokenAction) -> Result<()> {
     }
 }
 
-async fn create(layout: &Layout, role: Role, ttl: SignedDuration) -> Result<()> {
+/// Makes a token, and opens the port. Returns that port's address, the token and its end.
+pub async fn issue(layout: &Layout, role: Role, ttl: SignedDuration) -> Result<(SocketAddr, Token, Timestamp)> {
     let _alone = files::lock(&layout.configuration())?;
     let mut cluster = Cluster::load(layout)?.ok_or_else(|| Error::new("the cluster was removed just now"))?;
     if cluster.network == Network::Namespaces {
@@ -100,7 +103,7 @@ async fn create(layout: &Layout, role: Role, ttl: SignedDuration) -> Result<()> 
     files::write(&directory(layout).join(&token.id), &text, 0o600)?;
     // It opens the port for as long as there are tokens.
     supervisor::start(layout)?;
-    let address = std::net::SocketAddr::new(plan::api_address(&cluster, &machine::facts()), cluster.ports().join);
+    let address = SocketAddr::new(plan::api_address(&cluster, &machine::facts()), cluster.ports().join);
     // The command may be typed the moment it is printed.
     let open = async {
         while tokio::net::TcpStream::connect(("127.0.0.1", address.port())).await.is_err() {
@@ -111,9 +114,14 @@ async fn create(layout: &Layout, role: Role, ttl: SignedDuration) -> Result<()> 
         let log = layout.log(supervisor::NAME);
         output::warn(format_args!("Port {} is not open yet: check {}", address.port(), log.display()));
     }
+    Ok((address, token, end))
+}
+
+async fn create(layout: &Layout, cluster: &Cluster, role: Role, ttl: SignedDuration) -> Result<()> {
+    let (address, token, end) = issue(layout, role, ttl).await?;
     if role == Role::Witness
         && keys::load(layout)?.encryption.keys().0.is_none()
-        && keys::users_configuration(&cluster).is_none()
+        && keys::users_configuration(cluster).is_none()
     {
         output::warn(format_args!(
             "Warning: Secrets are not encrypted on the witness's disk until: keelson keys encrypt"

@@ -13,12 +13,12 @@ use std::time::Duration;
 use keelson_cli::{Error, Progress, Result, say};
 use keelson_supervisor::backup::local;
 use keelson_supervisor::certs::renewal;
-use keelson_supervisor::cluster::{self, Cluster, Layout, Part, networking, servers};
+use keelson_supervisor::cluster::{self, Cluster, Layout, Mark, Part, networking, servers};
 use keelson_supervisor::daemon::{pod_traffic, second_family};
 use keelson_supervisor::machine::{self, binaries, network};
 use keelson_supervisor::pki::{self, kubeconfig};
 use keelson_supervisor::plan::{self, Facts, containerd};
-use keelson_supervisor::processes::supervisor;
+use keelson_supervisor::processes::{Child, Record, supervisor};
 use keelson_supervisor::{api, duplicate, files, hangs, keys};
 
 use crate::backup::{self, trial};
@@ -41,6 +41,7 @@ pub const WORKER_STEPS: u32 = 4;
 pub async fn up(layout: &Layout, options: Options) -> Result<()> {
     let binaries = binaries(options.binaries.as_deref())?;
     backup::refuse_half_restored(layout)?;
+    Mark::Importing.refuse(layout)?;
     if let Ok(Some(cluster)) = Cluster::load(layout)
         && !supervisor::is_running(layout)
     {
@@ -97,6 +98,19 @@ pub async fn up(layout: &Layout, options: Options) -> Result<()> {
     let (nodes, members) = (cluster.nodes, cluster.members);
     say!("\nThe cluster is up: {nodes} node(s), {members} store member(s) on this machine. Next:\n");
     next_commands(layout, &cluster)
+}
+
+/// Creates or takes up a cluster, and starts its store and nothing else, so that an import can fill that. [`up`] starts the rest.
+pub async fn start_store_alone(layout: &Layout, options: &Options) -> Result<Cluster> {
+    let (facts, _alone) = (machine::facts(), files::lock(&layout.configuration())?);
+    let cluster = configure(layout, options, binaries(None)?, &facts)?;
+    issue(layout, &cluster, &facts)?;
+    for member in plan::named(&plan::processes(&cluster, layout, &facts), "raftstore")? {
+        if Record::of_running(layout, &member.name).is_none() {
+            Child::start(layout, member, 0, None)?;
+        }
+    }
+    store::settle(layout, &cluster, MEMBERS_LIMIT).await.map(|()| cluster)
 }
 
 /// Brings what runs already to the binaries that are installed.

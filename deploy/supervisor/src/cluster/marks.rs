@@ -15,6 +15,8 @@ pub enum Mark {
     /// It has only some of the files of the cluster that it joins. `up` would make a second cluster with the same CA of them.
     Joining,
     Removed,
+    /// `keelson import` is on its way here or back, so objects or volumes may be missing.
+    Importing,
 }
 
 impl Mark {
@@ -22,6 +24,7 @@ impl Mark {
         layout.configuration().join(match self {
             Mark::Joining => "joining",
             Mark::Removed => "removed",
+            Mark::Importing => "importing",
         })
     }
 
@@ -45,6 +48,8 @@ impl Mark {
         match self {
             Mark::Joining => Error::new("a `keelson join` on this machine was cut short")
                 .hint("type that command again; or give it up: keelson down --purge"),
+            Mark::Importing => Error::new("a `keelson import` on this machine is not finished")
+                .hint("type that command again; or give it up: keelson import --back"),
             Mark::Removed => Error::new("this machine was a member of its cluster, and has been removed from it")
                 .hint("join it again with a new token, which keeps its volumes; or delete all that it has: keelson down --purge"),
         }

@@ -103,6 +103,15 @@ pub async fn remove(cluster: &Cluster) -> Result<()> {
     firewall::remove(cluster)
 }
 
+/// Removes those of these links that the machine has.
+pub async fn remove_links(names: &[&str]) -> Result<()> {
+    let links = connect()?;
+    for name in names {
+        remove_link(&links, name).await?;
+    }
+    Ok(())
+}
+
 pub(super) async fn remove_link(links: &Handle, name: &str) -> Result<()> {
     let Some(index) = link(links, name).await? else { return Ok(()) };
     match links.link().del(index).execute().await {

@@ -33,7 +33,7 @@ causes! {
     /// Some controllers serve an Ingress and write no status.
     NoController(class: Option<String>) [Advisory]:
         ("no ingress controller has given {this} an address: its class is {}", class.as_deref().unwrap_or("unset, and none is the default")),
-        "set ingressClassName: keelson, or start the controller of its class";
+        "start the controller of its class, or set ingressClassName: keelson if the built-in gateway is not disabled";
     HostTaken(event: Option<String>): ("{}", unserved(this, event, "another namespace has one of its hosts")),
         "use another host. An administrator sees the owner with kubectl get ingress -A, and can reserve the host for your namespace \
          in the ConfigMap kube-system/reserved-hosts";

@@ -1,0 +1,132 @@
+//! Copies the old containerd's images into Keelson's while the old cluster still serves. An image that is left out gets pulled.
+
+use std::collections::{BTreeMap, HashSet};
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use keelson_cli::{Error, Result, retry};
+use keelson_supervisor::cluster::{Cluster, Layout};
+use keelson_supervisor::plan::{self, containerd};
+use keelson_supervisor::{files, machine, processes};
+
+use super::directories::{room, sync_disk};
+use super::old::run;
+
+const START_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL: Duration = Duration::from_millis(50);
+/// Neither the kubelet nor the agent collects an image with this label.
+const PINNED: &str = "io.cri-containerd.pinned=pinned";
+
+/// An image of the old containerd under all of its names.
+#[derive(Debug, Default, PartialEq)]
+struct Image {
+    names: Vec<String>,
+    is_pinned: bool,
+    is_used: bool,
+}
+
+fn ctr_arguments(socket: &Path, words: &[&str]) -> Vec<String> {
+    let common =
+        [format!("--address={}", socket.display()), "--namespace=k8s.io".to_owned(), "--timeout=1h".to_owned()];
+    common.into_iter().chain(words.iter().map(|word| (*word).to_owned())).collect()
+}
+
+fn ctr(socket: &Path, words: &[&str]) -> Result<String> {
+    run("ctr", ctr_arguments(socket, words), None)
+}
+
+/// Reads the tables of `ctr images list` and `ctr containers list`. The images in use come first, in case the room runs out.
+fn parse(images: &str, containers: &str) -> Vec<Image> {
+    let used: HashSet<&str> = containers.lines().filter_map(|line| line.split_whitespace().nth(1)).collect();
+    let mut by_digest: BTreeMap<&str, Image> = BTreeMap::new();
+    for line in images.lines().skip(1) {
+        let [name, _, digest, ..] = line.split_whitespace().collect::<Vec<_>>()[..] else { continue };
+        let image = by_digest.entry(digest).or_default();
+        image.is_used |= used.contains(name);
+        image.is_pinned |= line.contains(PINNED);
+        // The CRI also lists each image under its ID, by which no pod can ask for it.
+        image.names.extend((!name.starts_with("sha256:")).then(|| name.to_owned()));
+    }
+    let mut all = Vec::from_iter(by_digest.into_values().filter(|image| !image.names.is_empty()));
+    all.sort_by_key(|image| !image.is_used);
+    all
+}
+
+/// Returns a sentence for each image that could not be copied. `cluster` need not be stored yet.
+pub async fn copy_all(layout: &Layout, cluster: &Cluster, from: &Path) -> Result<Vec<String>> {
+    let listed =
+        ctr(from, &["images", "list"]).and_then(|images| Ok(parse(&images, &ctr(from, &["containers", "list"])?)));
+    let images = match listed {
+        Ok(images) => images,
+        Err(error) => return Ok(vec![format!("All images will be pulled again: {error}")]),
+    };
+    let node = cluster.machine_name();
+    let (to, root) = (layout.containerd_socket(&node), containerd::root(layout, &node));
+    let planned = plan::processes(cluster, layout, &machine::facts());
+    let daemon = plan::named(&planned, "containerd")?[0];
+    containerd::write_configuration(layout, &node)?;
+    processes::end_process(layout, daemon).await;
+    processes::Child::start(layout, daemon, 0, None)?;
+    let started = retry(START_TIMEOUT, POLL, async || tokio::net::UnixStream::connect(&to).await).await;
+    let copy_one = |image: &Image| {
+        let copied = require_room(&root).and_then(|()| copy(image, from, &to));
+        copied.err().map(|error| format!("{} will be pulled again: {error}", image.names[0]))
+    };
+    let failures = started.map(|_| images.iter().filter_map(copy_one).collect());
+    processes::end_process(layout, daemon).await;
+    files::remove(&layout.process_record(&daemon.name))?;
+    sync_disk(&layout.node_state(&node))?;
+    failures.map_err(|error| {
+        Error::tried("start containerd", error).hint(format!("check {}", layout.log(&daemon.name).display()))
+    })
+}
+
+/// A kubelet begins to delete images when 15 % of the disk are free, and to evict pods soon after.
+fn require_room(root: &Path) -> Result<()> {
+    let (available, whole) = room(root)?;
+    if available < whole / 5 { Err(Error::new("less than a fifth of the disk is free")) } else { Ok(()) }
+}
+
+fn copy(image: &Image, from: &Path, to: &Path) -> Result<()> {
+    let failed = |error| Error::tried("run ctr", error);
+    let mut export = Command::new("ctr");
+    export.args(ctr_arguments(from, &["images", "export", "-"])).args(&image.names);
+    let mut export =
+        export.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().map_err(failed)?;
+    let imported = Command::new("ctr")
+        .args(ctr_arguments(to, &["images", "import"]))
+        // To unpack now what pods use shortens the time without service.
+        .args((!image.is_used).then_some("--no-unpack"))
+        .arg("-")
+        .stdin(export.stdout.take().expect("it is piped"))
+        .output();
+    for output in [export.wait_with_output(), imported] {
+        let output = output.map_err(failed)?;
+        if !output.status.success() {
+            return Err(Error::new(String::from_utf8_lossy(&output.stderr).trim()));
+        }
+    }
+    let mut pinned = image.names.iter().filter(|_| image.is_pinned);
+    pinned.try_for_each(|name| ctr(to, &["images", "label", name, PINNED]).map(drop))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_image_has_all_of_its_names_but_its_id() {
+        let images = format!(
+            "REF TYPE DIGEST SIZE\na:1 t sha256:1 1 MiB {PINNED}\nb:1 t sha256:2 1 MiB -\nb@sha256:2 t sha256:2 1 MiB -\n\
+             sha256:9 t sha256:2 1 MiB -\nsha256:8 t sha256:3 1 MiB -\n"
+        );
+        let image = |names: &str, is_pinned, is_used| Image {
+            names: names.split(' ').map(str::to_owned).collect(),
+            is_pinned,
+            is_used,
+        };
+        let expected = [image("b:1 b@sha256:2", false, true), image("a:1", true, false)];
+        assert_eq!(parse(&images, "CONTAINER IMAGE RUNTIME\nc sha256:9 runc\n"), expected);
+    }
+}

@@ -1,0 +1,144 @@
+//! `keelson import`: takes over a cluster of k3s or kubeadm, and goes back to it.
+//!
+//! The [`source`] is the old API. A pure [`plan`] decides what becomes of each object, and [`settings`] of each flag. The first
+//! [`server`] stops the [`old`] cluster on its machine, moves the volumes' [`directories`], and fills the [`store`] before any API
+//! server runs. Each other machine is a [`follower`]. A [`record`] of the phase lets the command resume, and [`back`] undoes it.
+
+mod back;
+mod directories;
+mod follower;
+mod images;
+mod keys;
+mod machine;
+mod object;
+mod old;
+mod plan;
+mod record;
+mod report;
+mod server;
+mod settings;
+mod source;
+mod store;
+
+use std::path::PathBuf;
+
+use clap::Args;
+use keelson_cli::{Error, Result, say};
+use keelson_supervisor::cluster::Layout;
+use keelson_supervisor::files;
+use keelson_supervisor::join::line::Token;
+
+use crate::host::prompt;
+use record::{Phase, Record};
+use report::Report;
+
+#[derive(Args)]
+#[group(id = "import")]
+pub struct Options {
+    /// On each further machine: the first server, as `keelson import` or `keelson token create` has printed it there
+    #[arg(value_name = "HOST:PORT", requires = "token")]
+    server: Option<String>,
+
+    /// The token that was printed with it
+    #[arg(long, requires = "server")]
+    token: Option<Token>,
+
+    /// Bring the objects of this cluster to a new machine, and leave the old cluster running
+    #[arg(long, value_name = "FILE", conflicts_with = "server")]
+    kubeconfig: Option<PathBuf>,
+
+    /// Only report what would be kept and replaced, and what would not work
+    #[arg(long)]
+    dry_run: bool,
+
+    /// Do not ask after the report
+    #[arg(long, short)]
+    yes: bool,
+
+    /// Time that containers get to end before they are killed
+    #[arg(long, value_name = "SECONDS", default_value_t = 30)]
+    grace_period: u32,
+
+    /// Data directory of k3s [default: that of its config.yaml, or /var/lib/rancher/k3s]
+    #[arg(long, value_name = "DIR", conflicts_with = "kubeconfig")]
+    k3s_data_dir: Option<PathBuf>,
+
+    /// Remove Keelson from this machine, put the volumes back as they are now, and start the old cluster
+    #[arg(long, conflicts_with_all = ["server", "kubeconfig", "dry_run"])]
+    back: bool,
+
+    /// Give up the way back, so that the old cluster can be uninstalled
+    #[arg(long, conflicts_with_all = ["server", "kubeconfig", "dry_run", "back"])]
+    confirm: bool,
+}
+
+impl Options {
+    /// Prints the report, and returns whether the import is to begin.
+    fn approve(&self, report: &Report) -> Result<bool> {
+        report.print()?;
+        if self.dry_run {
+            say!("Nothing was changed.");
+            return Ok(false);
+        }
+        if self.yes || prompt::is_interactive() && prompt::confirm("Go on?")? {
+            return Ok(true);
+        }
+        Err(Error::new("nothing was changed").hint("to go on without being asked, add --yes"))
+    }
+}
+
+pub async fn import(layout: &Layout, options: &Options) -> Result<()> {
+    keelson_supervisor::machine::need_root()?;
+    // Another program must not find a half-moved volume, nor must the end of the terminal leave one.
+    let _alone = if options.dry_run { None } else { Some(lock(layout)?) };
+    let _hangups = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::hangup());
+    let record = Record::load(layout)?;
+    match record {
+        Some(record) if record.phase == Phase::Confirmed => {
+            Err(Error::new("this machine has been imported, and that is confirmed").hint("see `keelson status`"))
+        }
+        Some(record) if options.back => back::go_back(layout, record, options.grace_period).await,
+        Some(record) if record.phase == Phase::Returning => {
+            Err(Error::new("this machine is on its way back").hint("finish that: keelson import --back"))
+        }
+        Some(record) if options.confirm => back::confirm(layout, record),
+        Some(_) if options.dry_run => {
+            Err(Error::new("the import has begun")
+                .hint("leave --dry-run out to go on, or type `keelson import --back`"))
+        }
+        None if options.back || options.confirm => Err(Error::new("nothing has been imported on this machine")),
+        Some(record) if record.is_follower != options.server.is_some() => {
+            Err(Error::new("the import has begun with other arguments")
+                .hint("type that command, or `keelson import --back`"))
+        }
+        record => {
+            if record.is_none() {
+                machine::require_bare(layout)?;
+            }
+            let outcome = match options.server.as_ref().zip(options.token.as_ref()) {
+                Some((server, token)) => follower::follow(layout, options, server, token, record).await,
+                None => server::take_over(layout, options, record).await,
+            };
+            outcome.inspect_err(|_| machine::explain_failure(layout))
+        }
+    }
+}
+
+/// Fails until the import is confirmed or undone: the cluster has the only copy of the old cluster's volumes.
+pub fn refuse_purge(layout: &Layout) -> Result<()> {
+    match Record::load(layout)? {
+        Some(record) if record.phase != Phase::Confirmed => Err(Error::new(
+            "this machine's import is not confirmed, and a purge would delete the old cluster's volumes",
+        )
+        .hint("type `keelson import --back`, which removes Keelson; or first `keelson import --confirm`")),
+        _ => Ok(()),
+    }
+}
+
+/// The lock is outside of the directories that going back removes.
+fn lock(layout: &Layout) -> Result<impl Drop> {
+    let directory = layout.runtime().with_file_name("keelson-import");
+    files::directory(&directory, 0o700)?;
+    files::try_lock(&directory)?
+        .ok_or_else(|| Error::new("another `keelson import` is running").hint("wait for its end"))
+}

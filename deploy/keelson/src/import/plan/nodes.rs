@@ -1,0 +1,65 @@
+//! What becomes of the Nodes, and of what is tied to them.
+
+use keelson_client::offline::KEEP_PODS_LABEL;
+use keelson_objects::meta;
+use keelson_objects::patch::merge_patch;
+use serde_json::{Value, json};
+
+use super::{Target, has_finished};
+use crate::import::object::Object;
+
+/// On a Node whose machine still runs the old cluster. The value says whether the Node was cordoned before, as `true` or `false`.
+const AWAITS_IMPORT: &str = "keelson.dev/awaits-import";
+
+pub fn is_waiting(node: &Value) -> bool {
+    meta::annotation(node, AWAITS_IMPORT).is_some()
+}
+
+/// Returns the merge patch for a node that has yet to follow. It gets no new pods. Those that it has go on running under the old
+/// kubelet, so they are not replaced if that falls silent: a second copy might write to the same volume.
+pub fn hold(node: &Value) -> Value {
+    let was_cordoned = (node["spec"]["unschedulable"] == true).to_string();
+    let was_cordoned = meta::annotation(node, AWAITS_IMPORT).unwrap_or(&was_cordoned);
+    let metadata = json!({ "annotations": { AWAITS_IMPORT: was_cordoned }, "labels": { KEEP_PODS_LABEL: "true" } });
+    json!({ "metadata": metadata, "spec": { "unschedulable": true } })
+}
+
+/// Returns the merge patch that undoes [`hold`], or `None` if the node is not held.
+pub fn release(node: &Value) -> Option<Value> {
+    let unschedulable = (meta::annotation(node, AWAITS_IMPORT)? == "true").then_some(true);
+    let metadata = json!({ "annotations": { AWAITS_IMPORT: null }, "labels": { KEEP_PODS_LABEL: null } });
+    Some(json!({ "metadata": metadata, "spec": { "unschedulable": unschedulable } }))
+}
+
+pub(super) fn prepare(objects: &mut Vec<Object>, target: &Target<'_>) {
+    if target.is_new_machine {
+        return objects.retain_mut(|object| detach(object, target.node));
+    }
+    for other in objects.iter_mut().filter(|object| object.is("nodes") && object.name() != target.node) {
+        let patch = hold(&other.value);
+        merge_patch(&mut other.value, &patch);
+    }
+}
+
+/// Unties an object from the old machines and their keys. Returns false if nothing is left of it.
+fn detach(object: &mut Object, node: &str) -> bool {
+    if object.is("nodes") {
+        // It begins cordoned, because the old cluster still runs all of the workloads.
+        let metadata = json!({ "annotations": null, "managedFields": null });
+        let spec = json!({ "unschedulable": true, "providerID": null, "taints": null });
+        merge_patch(&mut object.value, &json!({ "metadata": metadata, "spec": spec, "status": null }));
+        return object.name() == node;
+    }
+    if object.is("pods") {
+        let is_lone = meta::controller(&object.value).is_none() && meta::deletion_timestamp(&object.value).is_none();
+        let is_kept = is_lone && !has_finished(&object.value);
+        object.value["status"] = json!({ "phase": "Pending" });
+        merge_patch(&mut object.value, &json!({ "spec": { "nodeName": null } }));
+        return is_kept;
+    }
+    if object.is("secrets") && object.value["type"] == "kubernetes.io/service-account-token" {
+        merge_patch(&mut object.value, &json!({ "data": { "token": null, "ca.crt": null } }));
+    }
+    let of_machines = ["csinodes.storage.k8s.io", "resourceslices.resource.k8s.io", "volumeattachments.storage.k8s.io"];
+    !of_machines.iter().any(|resource| object.is(resource))
+}

@@ -1,0 +1,72 @@
+//! How far the import of this machine has come, and what going back needs to know.
+
+use std::path::PathBuf;
+
+use keelson_cli::{Error, Result};
+use keelson_supervisor::cluster::Layout;
+use keelson_supervisor::files;
+use serde::{Deserialize, Serialize};
+
+use super::directories::Volume;
+use super::old::Old;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Phase {
+    /// The old cluster runs, and settings, keys and images are being copied.
+    #[default]
+    Preparing,
+    /// The objects are in a file, and the old cluster's unit cannot start.
+    Stopping,
+    /// No old container runs. The volumes are being moved, and the objects stored.
+    Stopped,
+    /// Keelson may run.
+    Running,
+    Returning,
+    Confirmed,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Record {
+    pub phase: Phase,
+    /// The Unix time at which the import began. It names what going back sets aside.
+    pub id: i64,
+    /// The old cluster on this machine. It is `None` on a new machine.
+    pub old: Option<Old>,
+    pub node: String,
+    pub is_follower: bool,
+    /// The volumes whose directories move on this machine.
+    pub volumes: Vec<Volume>,
+    /// The nodes that the import has cordoned in the old cluster.
+    pub cordoned: Vec<String>,
+    /// The lines that say, at the end, how the data follows to a new machine.
+    pub transfers: Vec<String>,
+}
+
+/// Returns the directory of the record and of the files that old flags name. While it exists, the old unit does not start.
+pub fn directory(layout: &Layout) -> PathBuf {
+    layout.configuration().join("imported")
+}
+
+fn file(layout: &Layout) -> PathBuf {
+    directory(layout).join("record.json")
+}
+
+impl Record {
+    pub fn load(layout: &Layout) -> Result<Option<Self>> {
+        let file = file(layout);
+        if !files::exists(&file)? {
+            return Ok(None);
+        }
+        serde_json::from_str(&files::text(&file)?)
+            .map_err(|error| Error::tried(format!("read {}", file.display()), error))
+    }
+
+    /// Enters a phase durably.
+    pub fn enter(&mut self, layout: &Layout, phase: Phase) -> Result<()> {
+        self.phase = phase;
+        let text = serde_json::to_vec_pretty(self).map_err(|error| Error::tried("write the import's record", error))?;
+        files::write(&file(layout), &text, 0o600)
+    }
+}
