@@ -19,6 +19,7 @@ mod gateway_api;
 mod hangs;
 mod history;
 mod host_ports;
+mod import;
 mod in_cluster;
 mod incarnations;
 mod ingress;
@@ -123,6 +124,7 @@ pub fn all() -> Vec<Scenario<World>> {
     scenarios.push(together::SCENARIO);
     scenarios.extend(store_power::SCENARIOS);
     scenarios.extend(tutorial::SCENARIOS);
+    scenarios.extend(import::scenarios());
     scenarios
 }
 

@@ -1,0 +1,13 @@
+# Takes over a cluster in k3s's layout, goes back, takes it over for good, and uninstalls k3s.
+# shellcheck shell=bash
+
+start_old_cluster k3s
+try_import
+
+settings=$(on alpha cat /etc/keelson/config.yaml)
+[[ $settings =~ max-pods[\"\':\ ]+77 && $settings = *mirror.test:5000* ]] || die "max-pods or the mirror is missing in: $settings"
+kubectl delete service traefik -n kube-system --timeout=60s
+
+go_back
+import_with_interruption
+confirm_and_uninstall k3s-uninstall.sh
