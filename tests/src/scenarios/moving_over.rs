@@ -150,6 +150,12 @@ fn names_of_k3s(world: &World) -> Result<()> {
         kubectl.refused(r#"run gpu --image=none --overrides={"spec":{"runtimeClassName":"nvidia"}}"#, None)?;
     assert!(rejection.contains("with that name as its handler"), "{rejection}");
 
+    let finalizers = ["service.kubernetes.io/load-balancer-cleanup"];
+    let spec = json!({ "type": "LoadBalancer", "ports": [{ "port": 8054 }] });
+    let metadata = json!({ "name": "exported", "finalizers": finalizers });
+    create(&kubectl, &json!({ "apiVersion": "v1", "kind": "Service", "metadata": metadata, "spec": spec }))?;
+    kubectl.run("delete service exported --timeout=60s")?;
+
     // The Services of kube-prometheus-stack, whose Prometheus reads Endpoints.
     let system = kubectl.within("kube-system");
     for (key, component) in [("k8s-app", "kube-dns"), ("component", "kube-scheduler")] {

@@ -26,7 +26,8 @@ pub async fn follow_services(services: Informer<Service>, queue: WorkQueue<Objec
         let concerned = match event {
             Event::Applied { old: Some(old), new } => {
                 let is_same = (&old.spec, &old.status, &old.metadata.annotations, &old.metadata.finalizers)
-                    == (&new.spec, &new.status, &new.metadata.annotations, &new.metadata.finalizers);
+                    == (&new.spec, &new.status, &new.metadata.annotations, &new.metadata.finalizers)
+                    && old.metadata.deletion_timestamp == new.metadata.deletion_timestamp;
                 (plan::has_claims(&old) || plan::has_claims(&new)) && !is_same
             }
             Event::Applied { old: None, new: service } | Event::Deleted(service) => plan::has_claims(&service),

@@ -41,6 +41,13 @@ pub fn is_for_cloud(service: &Service, has_pools: bool) -> bool {
     is_for_pools(service) && (is_taken || !has_pools)
 }
 
+/// Returns the Service's other finalizers, if it has that of a cloud's controller manager.
+pub fn without_cloud_finalizer(service: &Service) -> Option<Vec<&String>> {
+    let (of_cloud, others): (Vec<_>, _) =
+        service.metadata.finalizers.iter().flatten().partition(|it| *it == CLOUD_FINALIZER);
+    (!of_cloud.is_empty()).then_some(others)
+}
+
 /// Whether it asks for more than the API server allocates.
 pub fn has_claims(service: &Service) -> bool {
     service

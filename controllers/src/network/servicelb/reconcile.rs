@@ -154,6 +154,22 @@ impl Balancers {
         Ok(if self.is_enabled { is_for_metallb.then_some(Other::MetalLb) } else { Some(Other::Disabled) })
     }
 
+    /// Lets a deleted Service go that has k3s's finalizer from an export. A cloud or another load balancer removes that itself.
+    async fn release(&self, key: &ObjectKey, service: &Service) -> Result<(), Error> {
+        let (Some(finalizers), Ok(pools)) = (plan::without_cloud_finalizer(service), Pools::of(&self.pool_config))
+        else {
+            return Ok(());
+        };
+        let decisions = self.decisions(&pools);
+        if plan::is_served(service) && !decisions.has_cloud && self.other(service, &pools, &decisions).await?.is_none()
+        {
+            let metadata = json!({ "resourceVersion": service.metadata.resource_version, "finalizers": finalizers });
+            let api = self.client.namespaced::<Service>(&key.namespace);
+            api.patch(&key.name, &Patch::Merge(json!({ "metadata": metadata }))).await?;
+        }
+        Ok(())
+    }
+
     /// Returns the field manager that has written the Service's addresses, unless it is this controller.
     async fn manager(&self, service: &Service) -> Result<Option<String>, Error> {
         let (metadata, uid) = (&service.metadata, meta::uid(&service.metadata));
@@ -227,10 +243,10 @@ impl Reconciler for Balancers {
     type Key = ObjectKey;
 
     async fn reconcile(&self, key: &ObjectKey) -> Result<Option<Duration>, Error> {
-        let Some(service) = self.services.get_key(key).filter(|service| service.metadata.deletion_timestamp.is_none())
-        else {
-            return Ok(None);
-        };
+        let Some(service) = self.services.get_key(key) else { return Ok(None) };
+        if service.metadata.deletion_timestamp.is_some() {
+            return self.release(key, &service).await.map(|()| None);
+        }
         let (about, is_served) = (reference(service.as_ref()), plan::is_served(&service));
         let fail = |why: &str| {
             if is_served {
