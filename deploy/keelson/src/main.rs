@@ -32,7 +32,7 @@ use keelson_cli::command::{self, Nested, With};
 use keelson_cli::explain::{network, plan, why};
 use keelson_cli::{Error, Format, Result, help, history, output, trace, ui, volumes};
 use keelson_process::version;
-use keelson_supervisor::cluster::{Cluster, Layout};
+use keelson_supervisor::cluster::{Cluster, Layout, Mark};
 use keelson_supervisor::{daemon, duplicate, machine};
 
 use certs::kubeconfig;
@@ -325,6 +325,7 @@ async fn act(action: Action) -> Result<()> {
                 .map_err(|error| Error::tried("start logging", error))?;
             let layout = layout(location)?;
             duplicate::refuse(&layout)?;
+            Mark::Importing.refuse(&layout)?;
             daemon::run(layout).await
         }
     }

@@ -5,22 +5,33 @@ use keelson_formats::terminal::quoted;
 use keelson_objects::meta;
 use keelson_supervisor::cluster::{Layout, Mark};
 use keelson_supervisor::{api, processes};
+use serde_json::{Value, json};
 
+use super::object::text;
 use super::plan::nodes;
 use super::record::{Phase, Record};
 use super::{directories, machine, source};
 use crate::down;
 
+/// On the first server's Node: the old cluster is given up.
+const CONFIRMED: &str = "keelson.dev/import-confirmed";
+
 pub async fn go_back(layout: &Layout, mut record: Record, grace: u32) -> Result<()> {
+    let mut has_stopped_old = true;
     if record.phase != Phase::Returning {
         require_a_way_back(&record)?;
         if record.phase == Phase::Running {
             leave(layout, &record).await?;
         }
         Mark::Importing.set(layout)?;
+        has_stopped_old = record.phase > Phase::Preparing;
         record.enter(layout, Phase::Returning)?;
     }
     down::stop(layout, grace).await?;
+    if has_stopped_old && is_server_still_keelson(&record).await {
+        say!("\nThis machine has stopped. Go back on the first server, and then type this command here once more.");
+        return Ok(());
+    }
     let mut progress = Progress::unnumbered();
     progress
         .step("Moving the volumes back", async { record.volumes.iter().try_for_each(directories::give_back) })
@@ -29,9 +40,12 @@ pub async fn go_back(layout: &Layout, mut record: Record, grace: u32) -> Result<
     // With the configuration goes the guard that keeps the old unit from starting.
     progress.step("Removing Keelson's cluster", down::remove(layout)).await?;
     let Some(old) = &record.old else { return Ok(()) };
+    if !record.cordoned.is_empty() {
+        say!("The old cluster may need its other servers to start. Type this command on them now.");
+    }
     let started = async {
         old.start()?;
-        if record.is_follower {
+        if record.server.is_some() {
             return Ok(());
         }
         let api = source::connect(&old.admin_kubeconfig()).await?;
@@ -42,8 +56,17 @@ pub async fn go_back(layout: &Layout, mut record: Record, grace: u32) -> Result<
         error.hint("Keelson is gone and the volumes are back: check the old unit, and uncordon its nodes")
     };
     progress.step(&format!("Starting {}", old.name()), started).await.map_err(remedy)?;
-    say!("\nThe volumes have all that was written since the import. The objects are as they were before it.");
+    say!("\nThe volumes have all that was written since the import. The objects are as they were before it,");
+    say!("so Jobs that have run meanwhile may run again.");
     Ok(())
+}
+
+/// Whether this machine has followed a server that still runs Keelson. The old kubelet would connect to that, and keep its paths for
+/// the volumes even after the server has gone back.
+async fn is_server_still_keelson(record: &Record) -> bool {
+    let (Some(old), Some(server)) = (&record.old, &record.server) else { return false };
+    let version = async { source::connect_as_kubelet(old, server).await?.get::<Value>("/version").await };
+    version.await.is_ok_and(|version| text(&version, "/gitVersion").contains("keelson"))
 }
 
 fn require_a_way_back(record: &Record) -> Result<()> {
@@ -51,6 +74,7 @@ fn require_a_way_back(record: &Record) -> Result<()> {
         return Err(Error::new("the old cluster has been uninstalled, so there is no way back")
             .hint("type `keelson import --confirm`"));
     }
+    directories::require_room(record.volumes.iter().map(|volume| (&*volume.new, &*volume.old)), 0)?;
     match record.volumes.iter().find(|volume| !directories::is_here(volume)) {
         Some(volume) => Err(Error::new(format!("the volume {} has been moved, converted or deleted", volume.name))
             .hint(format!("put its files into a directory at {}; an empty one will do", quoted(volume.new.display())))),
@@ -60,14 +84,18 @@ fn require_a_way_back(record: &Record) -> Result<()> {
 
 /// Keeps the two clusters from running the same pods. If no API server responds, the user knows best.
 async fn leave(layout: &Layout, record: &Record) -> Result<()> {
-    if record.is_follower {
+    let all = async { api::nodes(&api::client(layout)?).await }.await.unwrap_or_default();
+    if record.server.is_some() {
+        if all.iter().any(|node| node.metadata.annotations.as_ref().is_some_and(|it| it.contains_key(CONFIRMED))) {
+            return Err(Error::new("the first server has confirmed the import, so there is no cluster to go back to")
+                .hint("type `keelson import --confirm`"));
+        }
         if let Err(error) = machine::patch_own_node(layout, &record.node, |node| Some(nodes::hold(node))).await {
             output::warn(format_args!("Warning: {error}"));
         }
         return Ok(());
     }
-    let all = async { api::nodes(&api::client(layout)?).await }.await.unwrap_or_default();
-    let ready = all.iter().filter(|node| api::is_ready(node)).map(|node| serde_json::json!(node));
+    let ready = all.iter().filter(|node| api::is_ready(node)).map(|node| json!(node));
     match Vec::from_iter(ready.filter(|node| meta::name(node) != record.node && !nodes::is_waiting(node))).first() {
         Some(node) => Err(Error::new(format!("the node {} still runs Keelson", meta::name(node)))
             .hint("go back there first, or stop it with `keelson down`")),
@@ -88,20 +116,28 @@ fn set_other_volumes_aside(layout: &Layout, record: &Record) -> Result<()> {
     Ok(())
 }
 
-pub fn confirm(layout: &Layout, mut record: Record) -> Result<()> {
+pub async fn confirm(layout: &Layout, mut record: Record) -> Result<()> {
     if record.phase != Phase::Running || !processes::supervisor::is_running(layout) {
         return Err(
             Error::new("the import is not finished, or its cluster is stopped").hint("type `keelson import` again")
         );
     }
+    if record.server.is_none() {
+        let mark = |_: &Value| Some(json!({ "metadata": { "annotations": { CONFIRMED: "true" } } }));
+        machine::patch_own_node(layout, &record.node, mark).await?;
+    }
     if let Some(old) = record.old.as_ref().filter(|old| old.is_installed()) {
         old.disable()?;
         let left = machine::left_behind(old, &record.volumes);
-        if !left.is_empty() {
-            say!("Keelson has not taken these along. Copy what you need, since the uninstaller deletes them:");
+        if left.is_empty() {
+            say!("You can now remove {} from this machine: {}", old.name(), old.uninstaller());
+        } else {
+            say!(
+                "{} deletes these. Before you run it, move what you need, and change the pods that use it:",
+                old.uninstaller()
+            );
             output::lines(left.iter().map(|path| format!("    {path}")))?;
         }
-        say!("You can now remove {} from this machine: {}", old.name(), old.uninstaller());
     }
     record.enter(layout, Phase::Confirmed)?;
     say!("The import is confirmed.");

@@ -3,6 +3,7 @@
 //! There is only ever one copy that a pod could use. A file takes the directory's old place, so that a kubelet that starts by mistake
 //! cannot create an empty one, and an uninstaller deletes only that file.
 
+use std::collections::HashMap;
 use std::ffi::OsString;
 use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt as _;
@@ -56,38 +57,47 @@ pub fn check(volumes: &mut Vec<Volume>, report: &mut Report) -> Result<()> {
             .problems
             .insert(format!("The volume {name} has no directory at {}, so its pods will wait.", old.display()));
     }
-    let (mounts, mut to_copy) = (Table::read()?, 0);
-    for Volume { name, old, new } in volumes.iter() {
-        if old.is_symlink() || mounts.within(old).next().is_some() {
-            return Err(Error::new(format!(
-                "the volume {name} cannot move: {} is a link or has mounts",
-                old.display()
-            ))
+    let mounts = Table::read()?;
+    if let Some(Volume { name, old, .. }) =
+        volumes.iter().find(|it| it.old.is_symlink() || mounts.within(&it.old).next().is_some())
+    {
+        return Err(Error::new(format!("the volume {name} cannot move: {} is a link or has mounts", old.display()))
             .hint("stop its pods, and put its files into a plain directory at that path"));
-        }
-        let mount_of = |path: &Path| mounts.holder(existing(path)).map(|mount| &mount.point);
-        let device_of = |path: &Path| existing(path).metadata().ok().map(|found| found.dev());
-        if mount_of(old) != mount_of(new) || device_of(old) != device_of(new) {
-            // It fails if a file goes while it counts, and prints the sum all the same.
-            let counted = std::process::Command::new("du").args(["-sxB1", "--"]).arg(old).output();
-            let counted = counted.map_err(|error| Error::tried("run du", error))?.stdout;
-            let size = String::from_utf8_lossy(&counted).split('\t').next().and_then(|size| size.parse::<u64>().ok());
-            to_copy += size.ok_or_else(|| Error::new(format!("du cannot measure {}", old.display())))?;
-        }
     }
-    let Some(folder) = volumes.first().and_then(|volume| volume.new.parent()).filter(|_| to_copy > 0) else {
-        return Ok(());
-    };
-    let (size, path, (available, whole)) = (output::size(to_copy), folder.display(), room(folder)?);
     // With less than a tenth free, the node would evict its pods.
-    if to_copy + whole / 10 > available {
-        return Err(Error::new(format!("{size} of volumes are on another disk, and do not fit into {path}"))
-            .hint("make room, or mount a larger disk at /var/lib/keelson"));
+    let to_copy = require_room(volumes.iter().map(|it| (&*it.old, &*it.new)), 10)?;
+    if to_copy > 0 {
+        let size = output::size(to_copy);
+        report
+            .problems
+            .insert(format!("{size} of volumes are on another disk than Keelson's, and are copied while no pod runs."));
     }
-    report
-        .problems
-        .insert(format!("{size} of volumes are on another disk, and are copied to {path} while no pod runs."));
     Ok(())
+}
+
+/// Fails unless each disk has room for the directories that moves would copy to it, and `spare_percent` of it stay free. Returns the
+/// bytes to copy.
+pub fn require_room<'a>(moves: impl Iterator<Item = (&'a Path, &'a Path)>, spare_percent: u64) -> Result<u64> {
+    let (mounts, mut by_disk) = (Table::read()?, HashMap::new());
+    // A rename crosses neither a mount nor a subvolume.
+    let disk_of = |path| {
+        (mounts.holder(existing(path)).map(|mount| &mount.point), existing(path).metadata().ok().map(|it| it.dev()))
+    };
+    for (from, to) in moves.filter(|(from, to)| from.is_dir() && disk_of(from) != disk_of(to)) {
+        // It fails if a file goes while it counts, and prints the sum all the same.
+        let counted = std::process::Command::new("du").args(["-sxB1", "--"]).arg(from).output();
+        let counted = counted.map_err(|error| Error::tried("run du", error))?.stdout;
+        let size = String::from_utf8_lossy(&counted).split('\t').next().and_then(|size| size.parse::<u64>().ok());
+        let sum = by_disk.entry(disk_of(to)).or_insert(0);
+        *sum += size.ok_or_else(|| Error::new(format!("du cannot measure {}", from.display())))?;
+        let (available, whole) = room(to)?;
+        if *sum + whole / 100 * spare_percent > available {
+            let (size, disk) = (output::size(*sum), existing(to.parent().unwrap_or(to)).display());
+            return Err(Error::new(format!("the disk of {disk} has no room for {size} of volumes from another disk"))
+                .hint("make room there, and type the command again"));
+        }
+    }
+    Ok(by_disk.values().sum())
 }
 
 pub fn adopt(volume: &Volume) -> Result<()> {
@@ -152,7 +162,10 @@ pub fn move_tree(from: &Path, to: &Path) -> Result<()> {
         }
         remove(&draft)?;
         let options = ["--archive", "--preserve=xattr", "--reflink=auto", "--sparse=auto"].map(AsRef::as_ref);
-        run("cp", options.into_iter().chain([from.as_os_str(), draft.as_os_str()]), None)?;
+        if let Err(error) = run("cp", options.into_iter().chain([from.as_os_str(), draft.as_os_str()]), None) {
+            return remove(&draft)
+                .and(Err(error.hint("the volume is unchanged: remove the cause, and type the command again")));
+        }
         sync_disk(&draft)?;
         files::rename(from, &copied)?;
     }
@@ -228,6 +241,17 @@ mod tests {
                 shell(&format!("d=old/v; {IS_WHOLE}; [ ! -e new/v ]"));
             });
         }
+    }
+
+    #[test]
+    fn a_disk_without_room_is_named_beforehand_and_is_not_left_full() {
+        in_a_namespace(|layout, shell| {
+            shell("mkdir -p old new/v; mount -t tmpfs -o size=1m none old; head -c 2M /dev/urandom >new/v/f");
+            let [old, new] = ["old/v", "new/v"].map(|path| layout.root().join(path));
+            assert!(require_room([(&*new, &*old)].into_iter(), 0).is_err());
+            assert!(move_tree(&new, &old).is_err());
+            shell("[ -z \"$(ls -A old)\" -a -s new/v/f ]");
+        });
     }
 
     #[test]

@@ -1,10 +1,9 @@
 //! The import on each further machine: it stops its part of the old cluster, moves its volumes, and joins.
 
-use keelson_cli::remote::Remote;
 use keelson_cli::{Error, Progress, Result};
+use keelson_objects::meta;
 use keelson_objects::storage::directories::NODE;
-use keelson_supervisor::cluster::{Layout, Mark, Ports};
-use keelson_supervisor::files;
+use keelson_supervisor::cluster::{Layout, Mark};
 use keelson_supervisor::join::line::Token;
 use serde_json::Value;
 
@@ -24,28 +23,31 @@ pub async fn follow(
     earlier: Option<Record>,
 ) -> Result<()> {
     let (token, mut progress) = (token.to_string(), Progress::unnumbered());
-    let join_options = || {
-        // The old cluster has run with its ranges, and a CNI plugin that stays has its routes in them.
-        let words = ["join", server, "--token", &token, "--allow-overlap"];
-        let Action::Join(command) = machine::parse(layout, &words)? else { unreachable!("the first word is `join`") };
+    let join_options = |record: &Record| {
+        let action = machine::parse(layout, record, &["join", server, "--token", &token])?;
+        let Action::Join(command) = action else { unreachable!("the first word is `join`") };
         Ok::<_, Error>(command.options)
     };
     let mut record = match earlier.filter(|record| record.phase > Phase::Preparing) {
         Some(record) => record,
         None => {
             let Some((record, old)) = prepare(layout, options, server).await? else { return Ok(()) };
-            progress.step("Trying the token", join::try_token(&join_options()?, &record.node)).await?;
+            progress.step("Trying the token", join::try_token(&join_options(&record)?, &record.node)).await?;
             machine::copy_images(layout, &record, &old, &mut progress).await?;
             record
         }
     };
+    if record.phase == Phase::Returning {
+        record.enter(layout, Phase::Stopped)?;
+    }
     if record.phase < Phase::Running {
         machine::switch(layout, &mut record, options.grace_period, &mut progress).await?;
+        fail_interrupted_pods(&record, server).await?;
         record.enter(layout, Phase::Running)?;
     }
     machine::reserve_ports(layout)?;
     Mark::Importing.clear(layout)?;
-    join::join(layout, join_options()?).await?;
+    join::join(layout, join_options(&record)?).await?;
     machine::patch_own_node(layout, &record.node, nodes::release).await?;
     machine::say_next_steps();
     Ok(())
@@ -55,7 +57,7 @@ pub async fn follow(
 async fn prepare(layout: &Layout, options: &Options, server: &str) -> Result<Option<(Record, Old)>> {
     let binaries = machine::check(layout)?;
     let old = Old::find(layout, options.k3s_data_dir.as_deref())?;
-    let (node, api) = (old.node()?, connect_as_kubelet(&old, server).await?);
+    let (node, api) = (old.node()?, source::connect_as_kubelet(&old, server).await?);
     let first = |error: Error| {
         error.hint("first type `keelson import` on a server of this machine's cluster, and name that one")
     };
@@ -63,7 +65,8 @@ async fn prepare(layout: &Layout, options: &Options, server: &str) -> Result<Opt
     if !nodes::is_waiting(&own) {
         return Err(first(Error::new(format!("the node {node} does not await an import at {server}"))));
     }
-    let listed = source::list(&api, "/api/v1/persistentvolumes", "", &format!("{NODE}={node}")).await?;
+    let listed =
+        source::list(&api, "/api/v1/persistentvolumes", &[("labelSelector", &format!("{NODE}={node}"))]).await?;
     let mut volumes = Vec::from_iter(listed.iter().filter_map(volumes::adopted));
     let folder = directories::folder(layout, &node);
     if let Some(odd) = volumes.iter().find(|volume| volume.new != folder.join(&volume.name)) {
@@ -81,21 +84,24 @@ async fn prepare(layout: &Layout, options: &Options, server: &str) -> Result<Opt
     if !options.approve(&report)? {
         return Ok(None);
     }
-    let mut record = Record { old: Some(old.clone()), node, is_follower: true, volumes, ..Record::default() };
+    let mut record =
+        Record { old: Some(old.clone()), node, server: Some(server.to_owned()), volumes, ..Record::default() };
     machine::reserve_ports(layout)?;
     machine::begin(layout, &mut record, &settings)?;
     Ok(Some((record, old)))
 }
 
-/// The new API server has the old CAs, so it knows the kubelet, and the kubelet's CA proves that it is of this cluster.
-async fn connect_as_kubelet(old: &Old, server: &str) -> Result<Remote> {
-    let mut kubeconfig = files::yaml(&old.kubelet_kubeconfig())?;
-    let host = server.rsplit_once(':').map_or(server, |(host, _)| host);
-    if let Some(url) = kubeconfig.pointer_mut("/clusters/0/cluster/server") {
-        *url = format!("https://{host}:{}", Ports::of(0).api).into();
+/// Reports, in the old kubelet's place, the end of the pods that must not restart.
+async fn fail_interrupted_pods(record: &Record, server: &str) -> Result<()> {
+    let Some(old) = &record.old else { return Ok(()) };
+    let api = source::connect_as_kubelet(old, server).await?;
+    for pod in
+        source::list(&api, "/api/v1/pods", &[("fieldSelector", &format!("spec.nodeName={}", record.node))]).await?
+    {
+        if let Some(patch) = nodes::interrupt(&pod) {
+            let path = format!("/api/v1/namespaces/{}/pods/{}/status", meta::namespace(&pod), meta::name(&pod));
+            source::patch(&api, &path, &patch).await?;
+        }
     }
-    let directory = tempfile::tempdir_in(old.path("/run")).map_err(|error| Error::tried("make a directory", error))?;
-    let file = directory.path().join("kubeconfig");
-    files::write_volatile(&file, kubeconfig.to_string().as_bytes(), 0o600)?;
-    source::connect(&file).await
+    Ok(())
 }

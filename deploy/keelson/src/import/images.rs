@@ -18,6 +18,15 @@ const POLL: Duration = Duration::from_millis(50);
 /// Neither the kubelet nor the agent collects an image with this label.
 const PINNED: &str = "io.cri-containerd.pinned=pinned";
 
+/// How the names begin that no pod will ask for: the IDs under which the CRI also lists each image, and the old control plane's.
+const NOT_COPIED: [&str; 5] = [
+    "sha256:",
+    "registry.k8s.io/kube-apiserver",
+    "registry.k8s.io/kube-controller-manager",
+    "registry.k8s.io/kube-proxy",
+    "registry.k8s.io/kube-scheduler",
+];
+
 /// An image of the old containerd under all of its names.
 #[derive(Debug, Default, PartialEq)]
 struct Image {
@@ -45,8 +54,7 @@ fn parse(images: &str, containers: &str) -> Vec<Image> {
         let image = by_digest.entry(digest).or_default();
         image.is_used |= used.contains(name);
         image.is_pinned |= line.contains(PINNED);
-        // The CRI also lists each image under its ID, by which no pod can ask for it.
-        image.names.extend((!name.starts_with("sha256:")).then(|| name.to_owned()));
+        image.names.extend((!NOT_COPIED.iter().any(|start| name.starts_with(start))).then(|| name.to_owned()));
     }
     let mut all = Vec::from_iter(by_digest.into_values().filter(|image| !image.names.is_empty()));
     all.sort_by_key(|image| !image.is_used);

@@ -44,10 +44,10 @@ pub fn check(layout: &Layout) -> Result<PathBuf> {
     doctor::preflight(layout, false).map(|()| binaries)
 }
 
-/// Returns what `keelson WORDS` would do with the machine's configuration file.
-pub fn parse(layout: &Layout, words: &[&str]) -> Result<Action> {
-    let mut line = Vec::from_iter(["keelson"].iter().chain(words).chain(&["--root"]).map(OsString::from));
-    line.push(layout.root().into());
+/// Returns what `keelson WORDS` would do with the record's arguments and the machine's configuration file.
+pub fn parse(layout: &Layout, record: &Record, words: &[&str]) -> Result<Action> {
+    let mut line = Vec::from_iter(["keelson"].iter().chain(words).map(OsString::from));
+    line.extend(record.arguments.iter().map(OsString::from).chain(["--root".into(), layout.root().into()]));
     let line = config::with_configured_flags(Command::command(), line)?;
     Command::try_parse_from(line).map(|command| command.action).map_err(|error| Error::new(error.to_string()))
 }
@@ -55,9 +55,14 @@ pub fn parse(layout: &Layout, words: &[&str]) -> Result<Action> {
 /// Writes the record and the settings. Until the import ends, nothing else starts a cluster here.
 pub fn begin(layout: &Layout, record: &mut Record, settings: &Settings<'_>) -> Result<()> {
     record.id = jiff::Timestamp::now().as_second();
+    record.arguments.clone_from(&settings.repeated);
+    // The old cluster has run here with its ranges, and a CNI plugin that stays has its routes in them.
+    record.arguments.extend(record.old.is_some().then(|| "--allow-overlap".to_owned()));
     record.enter(layout, Phase::Preparing)?;
     Mark::Importing.set(layout)?;
     permissions::restrict(layout, &provisional(record)?)?;
+    let note = b"While this directory exists, the systemd unit of the imported cluster does not start.\n";
+    files::write(&record::directory(layout).join("README"), note, 0o600)?;
     settings.write()
 }
 
@@ -103,6 +108,9 @@ pub fn left_behind(old: &Old, volumes: &[directories::Volume]) -> Vec<String> {
     left.retain(|path| path.is_dir() && !volumes.iter().any(|volume| volume.old == *path));
     let is_own = |path: &PathBuf| !PACKAGED.iter().any(|name| path.with_extension("").ends_with(name));
     left.extend(files::entries(&data.join("server/manifests")).into_iter().filter(is_own));
+    let is_standard = |path: &PathBuf| ["agent", "data", "server", "storage"].iter().any(|name| path.ends_with(name));
+    left.extend(files::entries(data).into_iter().filter(|path| !is_standard(path)));
+    left.extend(files::entries(&data.join("server/logs")));
     left.iter().map(|path| path.display().to_string()).collect()
 }
 

@@ -98,16 +98,19 @@ pub async fn import(layout: &Layout, options: &Options) -> Result<()> {
             Err(Error::new("this machine has been imported, and that is confirmed").hint("see `keelson status`"))
         }
         Some(record) if options.back => back::go_back(layout, record, options.grace_period).await,
-        Some(record) if record.phase == Phase::Returning => {
+        // A machine that waits for its server to go back may follow again instead.
+        Some(record)
+            if record.phase == Phase::Returning && record.server.as_ref().and(options.server.as_ref()).is_none() =>
+        {
             Err(Error::new("this machine is on its way back").hint("finish that: keelson import --back"))
         }
-        Some(record) if options.confirm => back::confirm(layout, record),
+        Some(record) if options.confirm => back::confirm(layout, record).await,
         Some(_) if options.dry_run => {
             Err(Error::new("the import has begun")
                 .hint("leave --dry-run out to go on, or type `keelson import --back`"))
         }
         None if options.back || options.confirm => Err(Error::new("nothing has been imported on this machine")),
-        Some(record) if record.is_follower != options.server.is_some() => {
+        Some(record) if record.server.is_some() != options.server.is_some() => {
             Err(Error::new("the import has begun with other arguments")
                 .hint("type that command, or `keelson import --back`"))
         }

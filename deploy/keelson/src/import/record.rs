@@ -35,22 +35,26 @@ pub struct Record {
     /// The old cluster on this machine. It is `None` on a new machine.
     pub old: Option<Old>,
     pub node: String,
-    pub is_follower: bool,
+    /// On a machine that follows: the first server, as `HOST:PORT`.
+    pub server: Option<String>,
     /// The volumes whose directories move on this machine.
     pub volumes: Vec<Volume>,
+    /// Further arguments for the `keelson up` or `join` that makes the cluster here.
+    pub arguments: Vec<String>,
     /// The nodes that the import has cordoned in the old cluster.
     pub cordoned: Vec<String>,
     /// The lines that say, at the end, how the data follows to a new machine.
     pub transfers: Vec<String>,
 }
 
-/// Returns the directory of the record and of the files that old flags name. While it exists, the old unit does not start.
+/// Returns the directory of the files that old flags name. While it exists, the old unit does not start.
 pub fn directory(layout: &Layout) -> PathBuf {
     layout.configuration().join("imported")
 }
 
+/// Backups leave this file out. A restored copy of it would lead to the volumes of the original.
 fn file(layout: &Layout) -> PathBuf {
-    directory(layout).join("record.json")
+    layout.configuration().join("import.json")
 }
 
 impl Record {

@@ -31,23 +31,22 @@ pub async fn take_over(layout: &Layout, options: &Options, earlier: Option<Recor
         _ => prepare(layout, options, &mut progress).await?,
     };
     let Some(mut record) = record else { return Ok(()) };
-    // The old cluster has run with its ranges, and a CNI plugin that stays has its routes in them.
-    let words: &[&str] = if record.old.is_some() { &["up", "--allow-overlap"] } else { &["up"] };
     if record.phase < Phase::Running {
         machine::switch(layout, &mut record, options.grace_period, &mut progress).await?;
         machine::reserve_ports(layout)?;
-        let stored = async { store::load(layout, &up::start_store_alone(layout, &up_options(layout, words)?).await?) };
+        let stored =
+            async { store::load(layout, &up::start_store_alone(layout, &up_options(layout, &record)?).await?) };
         progress.step("Storing the objects", stored).await?;
         record.enter(layout, Phase::Running)?;
     }
     store::discard(layout)?;
     Mark::Importing.clear(layout)?;
-    up::up(layout, up_options(layout, words)?).await?;
+    up::up(layout, up_options(layout, &record)?).await?;
     say_what_follows(layout, &record).await
 }
 
-fn up_options(layout: &Layout, words: &[&str]) -> Result<up::Options> {
-    let Action::Up(command) = machine::parse(layout, words)? else { unreachable!("the first word is `up`") };
+fn up_options(layout: &Layout, record: &Record) -> Result<up::Options> {
+    let Action::Up(command) = machine::parse(layout, record, &["up"])? else { unreachable!("the first word is `up`") };
     Ok(command.options)
 }
 
@@ -71,6 +70,10 @@ async fn must_read_again(record: &Record) -> Result<bool> {
 async fn prepare(layout: &Layout, options: &Options, progress: &mut Progress) -> Result<Option<Record>> {
     let binaries = machine::check(layout)?;
     let (old, kubeconfig) = match &options.kubeconfig {
+        Some(_) if Old::find(layout, None).is_ok() => {
+            return Err(Error::new("this machine is a node of another cluster, beside which Keelson cannot run")
+                .hint("leave --kubeconfig out to take that one over, or uninstall it"));
+        }
         Some(file) => (None, file.clone()),
         None => {
             let old = Old::find(layout, options.k3s_data_dir.as_deref())?;
@@ -105,7 +108,7 @@ async fn prepare(layout: &Layout, options: &Options, progress: &mut Progress) ->
     machine::reserve_ports(layout)?;
     machine::begin(layout, &mut record, &settings)?;
     keys.iter().try_for_each(|keys| keys.install(layout))?;
-    up_options(layout, &["up"])?;
+    up_options(layout, &record)?;
     if let Some(old) = &record.old {
         machine::copy_images(layout, &record, old, progress).await?;
     }

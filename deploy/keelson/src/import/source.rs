@@ -7,11 +7,14 @@ use std::time::Duration;
 use keelson_cli::remote::{self, Remote, Resource, with_query};
 use keelson_cli::{Error, Result, retry};
 use keelson_objects::meta;
+use keelson_supervisor::cluster::Ports;
+use keelson_supervisor::files;
 use reqwest::Method;
 use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
 use serde_json::{Value, json};
 
 use super::object::{Object, items, text};
+use super::old::Old;
 
 const PAGE_SIZE: &str = "500";
 const START_TIMEOUT: Duration = Duration::from_secs(180);
@@ -22,6 +25,19 @@ const NOT_READ: [(&str, &str); 4] =
 
 pub async fn connect(kubeconfig: &Path) -> Result<Remote> {
     Remote::connect(&remote::Options { kubeconfig: Some(kubeconfig.to_owned()), ..Default::default() }).await
+}
+
+/// Connects to the first server with the old kubelet's credentials. Keelson has the old CAs, so these hold for both clusters.
+pub async fn connect_as_kubelet(old: &Old, server: &str) -> Result<Remote> {
+    let mut kubeconfig = files::yaml(&old.kubelet_kubeconfig())?;
+    let host = server.rsplit_once(':').map_or(server, |(host, _)| host);
+    if let Some(url) = kubeconfig.pointer_mut("/clusters/0/cluster/server") {
+        *url = format!("https://{host}:{}", Ports::of(0).api).into();
+    }
+    let directory = tempfile::tempdir_in(old.path("/run")).map_err(|error| Error::tried("make a directory", error))?;
+    let file = directory.path().join("kubeconfig");
+    files::write_volatile(&file, kubeconfig.to_string().as_bytes(), 0o600)?;
+    connect(&file).await
 }
 
 /// Fails unless the API server responds from its store.
@@ -35,18 +51,18 @@ pub async fn wait_until_served(api: &Remote) -> Result<()> {
 
 pub async fn read_all(api: &Remote) -> Result<Vec<Object>> {
     let first: Value = api.get("/api/v1/namespaces?limit=1").await?;
-    let instant = meta::resource_version(&first);
+    let instant = [("resourceVersion", meta::resource_version(&first)), ("resourceVersionMatch", "Exact")];
     let served = api.resources().await?;
     if served.is_empty() {
         return Err(Error::new("the old API server has no aggregated discovery").hint("upgrade it to 1.30 or later"));
     }
-    let definitions = list(api, "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", instant, "").await?;
-    let services = list(api, "/apis/apiregistration.k8s.io/v1/apiservices", instant, "").await?;
+    let definitions = list(api, "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", &instant).await?;
+    let services = list(api, "/apis/apiregistration.k8s.io/v1/apiservices", &instant).await?;
     let mut objects = Vec::new();
     for resource in to_read(&served, &definitions, &services) {
         let api_version = meta::join_api_version(&resource.group, &resource.version);
         let root = if resource.group.is_empty() { "api" } else { "apis" };
-        for item in list(api, &format!("/{root}/{api_version}/{}", resource.resource), instant, "").await? {
+        for item in list(api, &format!("/{root}/{api_version}/{}", resource.resource), &instant).await? {
             // The items of a built-in kind's list do not say what they are.
             let mut value = json!({ "apiVersion": api_version, "kind": resource.kind });
             value.as_object_mut().into_iter().zip(item.as_object()).for_each(|(all, own)| all.extend(own.clone()));
@@ -76,14 +92,12 @@ fn to_read<'a>(served: &'a [Resource], definitions: &[Value], services: &[Value]
     served.iter().filter(is_wanted).filter(|it| seen.insert((&it.group, &it.resource))).collect()
 }
 
-/// Lists a collection in pages, at the resourceVersion `instant` unless that is empty.
-pub async fn list(api: &Remote, path: &str, instant: &str, label_selector: &str) -> Result<Vec<Value>> {
+/// Lists a collection in pages. Of `filter`, only selectors are repeated: the token of the next page has the resourceVersion.
+pub async fn list(api: &Remote, path: &str, filter: &[(&str, &str)]) -> Result<Vec<Value>> {
     let (mut all, mut next) = (Vec::new(), String::new());
     loop {
-        let mut query = vec![("limit", PAGE_SIZE), ("continue", &next), ("labelSelector", label_selector)];
-        if next.is_empty() && !instant.is_empty() {
-            query.extend([("resourceVersion", instant), ("resourceVersionMatch", "Exact")]);
-        }
+        let mut query = vec![("limit", PAGE_SIZE), ("continue", &next)];
+        query.extend(filter.iter().filter(|(name, _)| next.is_empty() || name.ends_with("Selector")));
         let page = api.get::<Value>(&with_query(path, &query)).await;
         let mut page = page.map_err(|error| Error::tried(format!("list {path}"), error))?;
         all.extend(page["items"].as_array_mut().map(std::mem::take).unwrap_or_default());
@@ -94,14 +108,16 @@ pub async fn list(api: &Remote, path: &str, instant: &str, label_selector: &str)
     }
 }
 
+pub async fn patch(api: &Remote, path: &str, merge_patch: &Value) -> Result<()> {
+    let headers = HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("application/merge-patch+json"))]);
+    let response = api.send(Method::PATCH, path, headers, merge_patch.to_string().into_bytes()).await?;
+    remote::decode::<Value>(path, response).await.map(drop)
+}
+
 /// Cordons or uncordons nodes of the old cluster.
 pub async fn set_unschedulable(api: &Remote, nodes: &[String], is_unschedulable: bool) -> Result<()> {
-    let headers = HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("application/merge-patch+json"))]);
-    let patch = json!({ "spec": { "unschedulable": is_unschedulable } });
     for node in nodes {
-        let path = format!("/api/v1/nodes/{node}");
-        let response = api.send(Method::PATCH, &path, headers.clone(), patch.to_string().into_bytes()).await?;
-        remote::decode::<Value>(&path, response).await?;
+        patch(api, &format!("/api/v1/nodes/{node}"), &json!({ "spec": { "unschedulable": is_unschedulable } })).await?;
     }
     Ok(())
 }

@@ -18,8 +18,8 @@ use crate::files::{self, retried};
 use crate::pki::Pairs;
 
 /// In the configuration directory. A token may be revoked since, and a member's record is of the store that was. With the schedule,
-/// a restore for a trial would delete the real cluster's backups.
-const LEFT_OUT: [&str; 4] = ["tokens", "members", "backups.json", LOST_AND_FOUND];
+/// a restore for a trial would delete the real cluster's backups, and with an import's record it could move the real volumes.
+const LEFT_OUT: [&str; 5] = ["tokens", "members", "backups.json", "import.json", LOST_AND_FOUND];
 const MAX_ENTRIES: usize = 10_000;
 const MAX_BYTES: u64 = 256 << 20;
 /// A file of this size fits whatever came before it, so that no large one pushes a key out.

@@ -28,7 +28,10 @@ const PARALLEL_DELETIONS: usize = 8;
 /// With their shims. `grace` is in seconds.
 pub async fn end_all(layout: &Layout, cluster: &Cluster, node: &str, grace: u32) {
     let (group, socket) = (cluster.cgroup_root(node), layout.containerd_socket(node));
-    end_group(&group, grace).await;
+    thaw_all(&group);
+    signal_all(&processes_of_pods(&group), Signal::SIGTERM);
+    let _ = timeout(Duration::from_secs(grace.into()), until_none(|| processes_of_pods(&group), &[])).await;
+    kill_all(&group).await;
     let _ = timeout(FORGET_TIMEOUT, forget_tasks(&socket)).await;
     end_shims(&socket);
     // A sandbox without a pause container counts as ready for as long as its namespaces are mounted.
@@ -36,14 +39,6 @@ pub async fn end_all(layout: &Layout, cluster: &Cluster, node: &str, grace: u32)
     if let Err(error) = mounts::unmount(|table| table.within(&pins).collect()) {
         keelson_cli::output::warn(format_args!("Pods keep their namespaces: {error}"));
     }
-}
-
-/// Asks the pods in a cgroup to end, and kills them after `grace` seconds. Returns the processes that stay.
-pub async fn end_group(group: &str, grace: u32) -> Vec<i32> {
-    thaw_all(group);
-    signal_all(&processes_of_pods(group), Signal::SIGTERM);
-    let _ = timeout(Duration::from_secs(grace.into()), until_none(|| processes_of_pods(group), &[])).await;
-    kill_all(group).await
 }
 
 /// Kills the pods, and then ends their guard. Returns the processes that stay, because they wait in the kernel.

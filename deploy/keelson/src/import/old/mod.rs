@@ -6,14 +6,17 @@ use std::ffi::OsStr;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use keelson_cli::{Error, Result};
+use keelson_cli::{Error, Result, retry};
 use keelson_supervisor::cluster::Layout;
 use keelson_supervisor::files;
 use keelson_supervisor::machine::{containers, mounts};
 use keelson_supervisor::pki::Certificate;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -21,6 +24,7 @@ use super::object::text;
 
 /// The cgroups of a kubelet's pods, with the drivers cgroupfs and systemd.
 const POD_GROUPS: [&str; 2] = ["kubepods", "kubepods.slice"];
+const POLL: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -122,7 +126,7 @@ impl Old {
     pub async fn stop(&self, grace: u32) -> Result<()> {
         systemctl(&["stop", &self.unit])?;
         for group in POD_GROUPS {
-            let left = containers::end_group(group, grace).await;
+            let left = end_containers(group, grace).await;
             if !left.is_empty() {
                 return Err(Error::new(format!("the processes {left:?} of the old pods do not end"))
                     .hint("reboot the machine, and type the command again"));
@@ -152,6 +156,24 @@ impl Old {
     pub fn uninstaller(&self) -> String {
         if self.k3s.is_some() { self.unit.replace(".service", "-uninstall.sh") } else { "kubeadm reset".to_owned() }
     }
+}
+
+/// Asks the containers of a cgroup to end, and kills them after `grace` seconds. Returns the processes that stay.
+async fn end_containers(group: &str, grace: u32) -> Vec<i32> {
+    let all = containers::processes_in(group);
+    let parent_of = |pid: &i32| {
+        let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+        status.lines().find_map(|line| line.strip_prefix("PPid:")?.trim().parse::<i32>().ok())
+    };
+    // As with a kubelet, only a container's first process gets the signal. A script would take its child's end for a finished step.
+    for pid in
+        all.iter().filter(|pid| **pid > 0 && parent_of(pid).is_some_and(|parent| all.binary_search(&parent).is_err()))
+    {
+        let _ = kill(Pid::from_raw(*pid), Signal::SIGTERM);
+    }
+    let is_empty = async || containers::processes_in(group).is_empty().then_some(()).ok_or(());
+    let _ = retry(Duration::from_secs(grace.into()), POLL, is_empty).await;
+    containers::kill_all(group).await
 }
 
 fn systemctl(arguments: &[&str]) -> Result<()> {

@@ -6,7 +6,7 @@ use keelson_objects::patch::merge_patch;
 use serde_json::{Value, json};
 
 use super::{Target, has_finished};
-use crate::import::object::Object;
+use crate::import::object::{Object, items};
 
 /// On a Node whose machine still runs the old cluster. The value says whether the Node was cordoned before, as `true` or `false`.
 const AWAITS_IMPORT: &str = "keelson.dev/awaits-import";
@@ -35,10 +35,36 @@ pub(super) fn prepare(objects: &mut Vec<Object>, target: &Target<'_>) {
     if target.is_new_machine {
         return objects.retain_mut(|object| detach(object, target.node));
     }
-    for other in objects.iter_mut().filter(|object| object.is("nodes") && object.name() != target.node) {
-        let patch = hold(&other.value);
-        merge_patch(&mut other.value, &patch);
+    for object in objects {
+        let is_own_pod = object.is("pods") && object.value["spec"]["nodeName"] == target.node;
+        let patch = match object.is("nodes") && object.name() != target.node {
+            true => Some(hold(&object.value)),
+            false => interrupt(&object.value).filter(|_| is_own_pod),
+        };
+        patch.inspect(|patch| merge_patch(&mut object.value, patch));
     }
+}
+
+/// Returns the merge patch that fails a pod which has started and must not restart. The agent would run it a second time, since it
+/// finds no trace of the first.
+pub fn interrupt(pod: &Value) -> Option<Value> {
+    let mut statuses =
+        ["/status/initContainerStatuses", "/status/containerStatuses"].into_iter().flat_map(|it| items(pod, it));
+    let has_started =
+        statuses.any(|status| status["state"]["running"].is_object() || status["state"]["terminated"].is_object());
+    if pod["spec"]["restartPolicy"] != "Never" || !has_started || has_finished(pod) {
+        return None;
+    }
+    // A Job's podFailurePolicy can tell by this condition that the pod is not to blame.
+    let disrupted = json!({ "type": "DisruptionTarget", "status": "True", "reason": "TerminationByKubelet" });
+    Some(json!({ "status": {
+        "phase": "Failed",
+        "reason": "Terminated",
+        "message": "The pod was terminated when keelson import took over its node.",
+        "conditions": [disrupted, { "type": "Ready", "status": "False", "reason": "PodFailed" }],
+        "containerStatuses": null,
+        "initContainerStatuses": null,
+    } }))
 }
 
 /// Unties an object from the old machines and their keys. Returns false if nothing is left of it.

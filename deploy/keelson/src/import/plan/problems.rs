@@ -7,7 +7,7 @@ use keelson_objects::meta;
 use serde_json::Value;
 
 use super::volumes::{self, OF_K3S};
-use super::{Target, has_finished};
+use super::{Target, has_finished, nodes};
 use crate::import::directories::Volume;
 use crate::import::object::{Object, items, text};
 use crate::import::report::{Report, some_of};
@@ -39,7 +39,7 @@ pub fn find(objects: &[Object], volumes: &[(String, Volume)], target: &Target<'_
             (POLICIES, object.is("networkpolicies.networking.k8s.io") && admits_ingress_controller(value)),
             (PATHS, paths.any(is_at_risk)),
             (SCRATCH, pod_volumes.iter().any(|volume| volume["emptyDir"].is_object())),
-            (ENDED, is_running && !target.is_new_machine && value["spec"]["restartPolicy"] == "Never"),
+            (ENDED, is_running && !target.is_new_machine && nodes::interrupt(value).is_some()),
             (DRIVERS, object.is("csidrivers.storage.k8s.io")),
             (PINNED, target.is_new_machine && own_path.is_some()),
         ];

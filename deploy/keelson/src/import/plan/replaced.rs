@@ -108,7 +108,8 @@ fn is_of_control_plane(object: &Object, key: &str) -> bool {
     match object.resource.as_str() {
         _ if !is_built_in => false,
         "apiservices" => meta::label(value, "kube-aggregator.kubernetes.io/automanaged").is_some(),
-        "configmaps" => in_system == "extension-apiserver-authentication",
+        // With its own ConfigMap, `kubeadm reset` would take the new cluster for its own.
+        "configmaps" => matches!(in_system, "extension-apiserver-authentication" | "kubeadm-config"),
         "endpoints" | "endpointslices" => key == "default/kubernetes",
         "leases" => {
             let is_of_a_server = in_system.starts_with("apiserver-") || in_system.starts_with("k3s");

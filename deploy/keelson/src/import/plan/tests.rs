@@ -124,6 +124,23 @@ fn another_node_is_held_until_it_follows_and_keeps_a_cordon_of_its_own() {
 }
 
 #[test]
+fn a_pod_that_must_not_restart_fails_once_its_node_is_taken_over() {
+    let pod = |name, node, policy, state| {
+        let status = json!({ "phase": "Running", "containerStatuses": [{ "state": { state: {} } }] });
+        object("pods", name, json!({ "spec": { "nodeName": node, "restartPolicy": policy }, "status": status }))
+    };
+    let pods = vec![
+        pod("n/once", "a", "Never", "running"),
+        pod("n/again", "a", "OnFailure", "running"),
+        pod("n/unstarted", "a", "Never", "waiting"),
+        pod("n/elsewhere", "b", "Never", "running"),
+    ];
+    let (plan, _) = planned(false, pods);
+    let failed = object::all(&plan.objects, "pods").filter(|pod| has_finished(pod));
+    assert_eq!(Vec::from_iter(failed.map(meta::name)), ["once"]);
+}
+
+#[test]
 fn a_new_machine_gets_nothing_that_is_tied_to_an_old_one() {
     let pod = |phase| json!({ "spec": { "nodeName": "b" }, "status": { "phase": phase } });
     let token = json!({ "type": "kubernetes.io/service-account-token", "data": { "token": "b2xk" } });

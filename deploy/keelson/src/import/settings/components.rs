@@ -77,20 +77,32 @@ pub fn carry_over(settings: &mut Settings<'_>, binaries: &Path, has_files: bool,
     let flags = std::mem::take(&mut settings.flags.all);
     for flag @ Flag { component, name, value } in &flags {
         let outcome = match (*component, name.as_str()) {
-            (K3S, "resolv-conf") => carry(settings, "nodeagent", flag, binaries, has_files),
+            (K3S, "resolv-conf") => carry(settings, "nodeagent", flag, binaries, has_files, false),
             (K3S, _) if OF_K3S.iter().any(|start| name.starts_with(start)) => Ok(()),
             (K3S, _) => {
                 Err(k3s::for_key(name).unwrap_or("Keelson has no such setting").trim_start_matches("remove it, and "))
             }
             _ if is_managed(name, value) => Ok(()),
+            (_, "audit-log-path") if is_uninstalled(value) => Err("the audit log is in /var/log/keelson from now on"),
             (_, "secure-port") => Err("the API listens on port 6443, so kubeconfigs need that port"),
-            _ => carry(settings, component, flag, binaries, has_files),
+            _ => {
+                let is_repeated =
+                    flags.iter().filter(|other| (other.component, &other.name) == (component, name)).count() > 1;
+                carry(settings, component, flag, binaries, has_files, is_repeated)
+            }
         };
         if let Err(why) = outcome {
             report.problems.insert(format!("The flag --{name} of {component} is dropped: {why}."));
         }
     }
     settings.flags.all = flags;
+}
+
+/// Whether a path goes with the old cluster.
+fn is_uninstalled(path: &str) -> bool {
+    ["/etc/kubernetes", "/etc/rancher", "/var/lib/rancher", "/var/lib/kubelet"]
+        .iter()
+        .any(|start| path.starts_with(start))
 }
 
 fn is_managed(name: &str, value: &str) -> bool {
@@ -108,10 +120,12 @@ fn carry(
     flag: &Flag,
     binaries: &Path,
     has_files: bool,
+    is_repeated: bool,
 ) -> Result<(), &'static str> {
     let Flag { name, value, .. } = flag;
     // Of several issuers, the first is the one that signs.
-    if name == "service-account-issuer" && settings.config.pointer("/apiserver/service-account-issuer").is_some() {
+    let is_issuer = name == "service-account-issuer";
+    if is_issuer && settings.config.pointer("/apiserver/service-account-issuer").is_some() {
         return Err("Keelson has one issuer");
     }
     // A component reads its arguments in their order, and reports a wrong one before the help that ends them.
@@ -120,14 +134,16 @@ fn carry(
     if !is_accepted {
         return Err("Keelson does not accept it");
     }
+    if is_repeated && !is_issuer {
+        // A mapping has a key once, and each value may count: an `oidc-required-claim` that is lost lets more users in.
+        settings.repeated.push(format!("--flag={component}=--{name}={value}"));
+        return Ok(());
+    }
     let mut value = value.parse::<bool>().map_or_else(|_| Value::from(value.as_str()), Value::from);
     if let Some(path) = value.as_str().filter(|_| ["file", "config", "-conf"].iter().any(|end| name.ends_with(end))) {
         let content = files::read(Path::new(path)).ok().filter(|_| has_files).ok_or("its file cannot be read here")?;
         // A file that no uninstaller deletes stays where the user edits it, and so does one that the system writes.
-        if ["/etc/kubernetes", "/etc/rancher", "/var/lib/rancher", "/var/lib/kubelet"]
-            .iter()
-            .any(|it| path.starts_with(it))
-        {
+        if is_uninstalled(path) {
             value = settings.keep_file(&format!("{component}-{name}"), content).display().to_string().into();
         }
     }

@@ -25,6 +25,8 @@ pub struct Settings<'a> {
     /// Files that the configuration names, with their content. The originals go with the old cluster.
     files: Vec<(PathBuf, Vec<u8>)>,
     flags: Flags,
+    /// The arguments of `keelson up` or `join` for the flags that a component gets more than once.
+    pub repeated: Vec<String>,
 }
 
 impl<'a> Settings<'a> {
@@ -48,7 +50,7 @@ impl<'a> Settings<'a> {
         let flags = Flags::of(node, manifests.iter().chain(mirrors), &kubelet);
         // The old pods may have requested all of the node's memory.
         let config = json!({ "node-name": meta::name(node), "nodeagent": { "default-reserved-memory": "0" } });
-        let mut settings = Self { layout, config, files: Vec::new(), flags };
+        let mut settings = Self { layout, config, files: Vec::new(), flags, repeated: Vec::new() };
         components::carry_over(&mut settings, binaries, old.is_some(), report);
         settings.add_runtimes(objects, report);
         if let Some(old) = old {
@@ -180,13 +182,15 @@ mod tests {
         settings.write()?;
         let mut config = files::yaml(&layout.config_file())?;
         config["credentials"] = files::json(&layout.node_state("a").join("agent/config.json")).unwrap_or_default();
+        config["repeated"] = settings.repeated.into();
         Ok((config, String::from_iter(report.problems)))
     }
 
     #[test]
     fn the_settings_of_k3s_carry_over_or_are_named() -> Result<()> {
         let words = "server --disable traefik,servicelb --flannel-backend wireguard-native --kubelet-arg max-pods=7 \
-            --kube-scheduler-arg odd=1 --etcd-s3 --cluster-cidr 10.1.0.0/16 --token ********";
+            --kube-scheduler-arg odd=1 --etcd-s3 --cluster-cidr 10.1.0.0/16 --token ******** \
+            --kube-apiserver-arg claim=a=1 --kube-apiserver-arg claim=b=2";
         let arguments = json!(Vec::from_iter(words.split(' '))).to_string();
         let node = json!({ "metadata": { "name": "a", "annotations": { "k3s.io/node-args": arguments } } });
         let registries = "\u{feff}mirrors:\r\n  docker.io: {endpoint: [m.test]}\r\n  quay.io: {endpoint: [m.test], rewrite: {a: b}}\r\n\
@@ -197,6 +201,7 @@ mod tests {
             ("/service-cidr", json!("10.43.0.0/16")),
             ("/disable", json!(["load-balancer"])),
             ("/encrypt-network", json!(true)),
+            ("/repeated", json!(["--flag=apiserver=--claim=a=1", "--flag=apiserver=--claim=b=2"])),
             ("/nodeagent/max-pods", json!("7")),
             ("/proxy", json!({ "https": "http://proxy:3128" })),
             ("/registry-mirrors", json!({ "docker.io": ["https://m.test"] })),
