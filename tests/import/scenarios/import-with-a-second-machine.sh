@@ -29,7 +29,10 @@ kubectl exec deployment/remote -- sh -c 'echo changed >/data/index.html'
 
 say "Going back"
 on beta keelson import --back
+# The old kubelet must not meet Keelson's server, so the agent starts only with a second command.
+check_unit_is_blocked beta k3s-agent.service
 on alpha keelson import --back
+on beta keelson import --back
 check_keelson_is_absent beta k3s-agent.service
 check_keelson_is_absent alpha k3s.service
 check_both_machines changed
