@@ -11,6 +11,9 @@ on gamma keelson import --kubeconfig /root/old.kubeconfig --yes | tee "$TMPDIR/p
 check_keelson_is_absent alpha k3s.service
 check_cluster
 
+! on gamma keelson up || die "the new cluster starts beside the old one"
+! on gamma keelson import --confirm || die "the new cluster starts without its data"
+
 say "Copying the volumes"
 add_rows
 kubectl scale statefulset db --replicas=0
@@ -22,10 +25,8 @@ for directory in "$TMPDIR/alpha$storage"/*; do
 done
 
 api_machine=gamma kubeconfig=/etc/keelson/admin.kubeconfig
-node=$(kubectl get nodes -o name)
-expect "whether $node is cordoned" true "$(kubectl get "$node" -o 'jsonpath={.spec.unschedulable}')"
+on gamma keelson import --confirm
 on gamma keelson images load "$TMPDIR"/images/*.tar
-kubectl uncordon "$node"
 check_workloads
 on gamma test ! -e /var/lib/job/runs || die "the Job has run again"
 check_helm_upgrade

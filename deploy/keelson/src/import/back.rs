@@ -7,6 +7,7 @@ use keelson_supervisor::cluster::{Layout, Mark};
 use keelson_supervisor::{api, processes};
 use serde_json::{Value, json};
 
+use super::directories::Volume;
 use super::object::text;
 use super::plan::nodes;
 use super::record::{Phase, Record};
@@ -73,6 +74,14 @@ fn require_a_way_back(record: &Record) -> Result<()> {
     if record.old.as_ref().is_some_and(|old| !old.is_installed()) {
         return Err(Error::new("the old cluster has been uninstalled, so there is no way back")
             .hint("type `keelson import --confirm`"));
+    }
+    let lacks_its_note = |volume: &&Volume| record.phase == Phase::Running && !volume.old.is_file();
+    if let Some(Volume { name, old, .. }) = record.volumes.iter().find(lacks_its_note) {
+        return Err(Error::new(format!(
+            "the note that marks the old place of the volume {name} is not at {}",
+            old.display()
+        ))
+        .hint("mount that disk; or to put the volume there all the same, create an empty file at that path"));
     }
     directories::require_room(record.volumes.iter().map(|volume| (&*volume.new, &*volume.old)), 0)?;
     match record.volumes.iter().find(|volume| !directories::is_here(volume)) {

@@ -37,12 +37,12 @@ pub async fn follow(
             record
         }
     };
-    if record.phase == Phase::Returning {
-        record.enter(layout, Phase::Stopped)?;
-    }
-    if record.phase < Phase::Running {
+    if record.phase != Phase::Running {
         machine::switch(layout, &mut record, options.grace_period, &mut progress).await?;
-        fail_interrupted_pods(&record, server).await?;
+        // A machine that has joined before has done this, and the API may now lack its vote.
+        if !layout.cluster_file().exists() {
+            fail_interrupted_pods(&record, server).await?;
+        }
         record.enter(layout, Phase::Running)?;
     }
     machine::reserve_ports(layout)?;

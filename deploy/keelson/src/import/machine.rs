@@ -18,7 +18,7 @@ use super::record::{self, Phase, Record};
 use super::report::{Report, some_of};
 use super::settings::Settings;
 use crate::host::{permissions, slot};
-use crate::{Action, Command, config, doctor};
+use crate::{Action, Command, config, doctor, up};
 
 const API_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -50,6 +50,11 @@ pub fn parse(layout: &Layout, record: &Record, words: &[&str]) -> Result<Action>
     line.extend(record.arguments.iter().map(OsString::from).chain(["--root".into(), layout.root().into()]));
     let line = config::with_configured_flags(Command::command(), line)?;
     Command::try_parse_from(line).map(|command| command.action).map_err(|error| Error::new(error.to_string()))
+}
+
+pub fn up_options(layout: &Layout, record: &Record) -> Result<up::Options> {
+    let Action::Up(command) = parse(layout, record, &["up"])? else { unreachable!("the first word is `up`") };
+    Ok(command.options)
 }
 
 /// Writes the record and the settings. Until the import ends, nothing else starts a cluster here.

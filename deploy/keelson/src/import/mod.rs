@@ -10,6 +10,7 @@ mod follower;
 mod images;
 mod keys;
 mod machine;
+mod new_machine;
 mod object;
 mod old;
 mod plan;
@@ -43,7 +44,7 @@ pub struct Options {
     #[arg(long, requires = "server")]
     token: Option<Token>,
 
-    /// Bring the objects of this cluster to a new machine, and leave the old cluster running
+    /// Bring the objects of this cluster to a new machine. The old cluster is only read
     #[arg(long, value_name = "FILE", conflicts_with = "server")]
     kubeconfig: Option<PathBuf>,
 
@@ -67,7 +68,7 @@ pub struct Options {
     #[arg(long, conflicts_with_all = ["server", "kubeconfig", "dry_run"])]
     back: bool,
 
-    /// Give up the way back, so that the old cluster can be uninstalled
+    /// Give up the way back, so that the old cluster can be uninstalled; on a new machine, start the cluster
     #[arg(long, conflicts_with_all = ["server", "kubeconfig", "dry_run", "back"])]
     confirm: bool,
 }
@@ -89,8 +90,8 @@ impl Options {
 
 pub async fn import(layout: &Layout, options: &Options) -> Result<()> {
     keelson_supervisor::machine::need_root()?;
-    // Another program must not find a half-moved volume, nor must the end of the terminal leave one.
     let _alone = if options.dry_run { None } else { Some(lock(layout)?) };
+    // The connection to the terminal may go through a pod that is about to stop.
     let _hangups = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::hangup());
     let record = Record::load(layout)?;
     match record {
@@ -104,6 +105,7 @@ pub async fn import(layout: &Layout, options: &Options) -> Result<()> {
         {
             Err(Error::new("this machine is on its way back").hint("finish that: keelson import --back"))
         }
+        Some(record) if options.confirm && record.old.is_none() => new_machine::start(layout, record).await,
         Some(record) if options.confirm => back::confirm(layout, record).await,
         Some(_) if options.dry_run => {
             Err(Error::new("the import has begun")

@@ -20,7 +20,7 @@ pub enum Phase {
     Stopping,
     /// No old container runs. The volumes are being moved, and the objects stored.
     Stopped,
-    /// Keelson may run.
+    /// All objects are stored.
     Running,
     Returning,
     Confirmed,
@@ -43,8 +43,8 @@ pub struct Record {
     pub arguments: Vec<String>,
     /// The nodes that the import has cordoned in the old cluster.
     pub cordoned: Vec<String>,
-    /// The lines that say, at the end, how the data follows to a new machine.
-    pub transfers: Vec<String>,
+    /// On a new machine: the volumes that the user copies, each with the address of its old machine.
+    pub transfers: Vec<(String, Volume)>,
 }
 
 /// Returns the directory of the files that old flags name. While it exists, the old unit does not start.

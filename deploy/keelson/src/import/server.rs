@@ -1,16 +1,13 @@
 //! The import on the first machine, which brings the objects.
 
 use std::collections::HashMap;
-use std::path::Path;
 
 use jiff::SignedDuration;
 use keelson_cli::remote::Remote;
-use keelson_cli::{Error, Progress, Result, output, say};
-use keelson_formats::terminal::quoted;
+use keelson_cli::{Error, Progress, Result, say};
 use keelson_objects::meta;
 use keelson_supervisor::api;
 use keelson_supervisor::cluster::{Layout, Mark};
-use keelson_supervisor::files;
 use keelson_supervisor::join::token::Role;
 
 use super::keys::{self, Keys};
@@ -20,9 +17,9 @@ use super::plan::{self, Plan, Target, nodes};
 use super::record::{Phase, Record};
 use super::report::{Report, some_of};
 use super::settings::Settings;
-use super::{Options, directories, machine, source, store};
+use super::{Options, machine, new_machine, source, store};
 use crate::join::token;
-use crate::{Action, up};
+use crate::up;
 
 pub async fn take_over(layout: &Layout, options: &Options, earlier: Option<Record>) -> Result<()> {
     let mut progress = Progress::unnumbered();
@@ -34,20 +31,19 @@ pub async fn take_over(layout: &Layout, options: &Options, earlier: Option<Recor
     if record.phase < Phase::Running {
         machine::switch(layout, &mut record, options.grace_period, &mut progress).await?;
         machine::reserve_ports(layout)?;
-        let stored =
-            async { store::load(layout, &up::start_store_alone(layout, &up_options(layout, &record)?).await?) };
+        let stored = async {
+            store::load(layout, &up::start_store_alone(layout, &machine::up_options(layout, &record)?).await?)
+        };
         progress.step("Storing the objects", stored).await?;
         record.enter(layout, Phase::Running)?;
     }
     store::discard(layout)?;
+    if record.old.is_none() {
+        return new_machine::await_data(layout, &record).await;
+    }
     Mark::Importing.clear(layout)?;
-    up::up(layout, up_options(layout, &record)?).await?;
-    say_what_follows(layout, &record).await
-}
-
-fn up_options(layout: &Layout, record: &Record) -> Result<up::Options> {
-    let Action::Up(command) = machine::parse(layout, record, &["up"])? else { unreachable!("the first word is `up`") };
-    Ok(command.options)
+    up::up(layout, machine::up_options(layout, &record)?).await?;
+    say_what_follows(layout).await
 }
 
 /// Whether an import that was cut short begins anew, because the old cluster may have changed since it was read.
@@ -108,7 +104,7 @@ async fn prepare(layout: &Layout, options: &Options, progress: &mut Progress) ->
     machine::reserve_ports(layout)?;
     machine::begin(layout, &mut record, &settings)?;
     keys.iter().try_for_each(|keys| keys.install(layout))?;
-    up_options(layout, &record)?;
+    machine::up_options(layout, &record)?;
     if let Some(old) = &record.old {
         machine::copy_images(layout, &record, old, progress).await?;
     }
@@ -144,19 +140,10 @@ fn make_plan(layout: &Layout, objects: Vec<Object>, record: &mut Record, report:
             machine::inspect(old, &mut record.volumes, report)?;
         }
         None => {
-            record.transfers = volumes.iter().map(|(node, it)| transfer(&addresses[node], &it.old, &it.new)).collect()
+            record.transfers = volumes.into_iter().map(|(node, volume)| (addresses[&node].clone(), volume)).collect()
         }
     }
     Ok(objects)
-}
-
-fn transfer(address: &str, from: &Path, to: &Path) -> String {
-    let host = if address.contains(':') { format!("[{address}]") } else { address.to_owned() };
-    format!(
-        "    rsync -aHAXS --numeric-ids {} {}",
-        quoted(format!("root@{host}:{}/", from.display())),
-        quoted(to.display())
-    )
 }
 
 /// A new machine takes the name of a server, so that what is pinned to that name runs on it.
@@ -179,7 +166,7 @@ fn summary(old: Option<&Old>, node: &str, objects: &[Object]) -> Vec<String> {
             "follow, each with one command. Until then their pods run on, and may not reach those of other nodes",
         ),
         None => (
-            format!("This machine becomes the node {node} of a new cluster, cordoned. The old cluster is only read."),
+            format!("This machine becomes the node {node} of a new cluster. The old cluster is only read."),
             "are not brought along, so pods that are pinned to them wait",
         ),
     };
@@ -187,15 +174,7 @@ fn summary(old: Option<&Old>, node: &str, objects: &[Object]) -> Vec<String> {
     [String::new(), first].into_iter().chain(second).collect()
 }
 
-async fn say_what_follows(layout: &Layout, record: &Record) -> Result<()> {
-    if record.old.is_none() {
-        files::directory(&directories::folder(layout, &record.node), 0o700)?;
-        say!(
-            "The objects are here, and the node is cordoned. Stop the old cluster's pods, so that nothing runs twice. Then type here:\n"
-        );
-        output::lines(&record.transfers)?;
-        say!("    kubectl uncordon {}\n", record.node);
-    }
+async fn say_what_follows(layout: &Layout) -> Result<()> {
     let all = api::nodes(&api::client(layout)?).await?;
     if all.iter().any(|node| nodes::is_waiting(&serde_json::json!(node))) {
         let (address, token, _) = token::issue(layout, Role::Worker, SignedDuration::from_hours(24)).await?;

@@ -169,7 +169,10 @@ async fn end_containers(group: &str, grace: u32) -> Vec<i32> {
     for pid in
         all.iter().filter(|pid| **pid > 0 && parent_of(pid).is_some_and(|parent| all.binary_search(&parent).is_err()))
     {
-        let _ = kill(Pid::from_raw(*pid), Signal::SIGTERM);
+        // An API server has nothing to save, and would wait for its etcd, which ends beside it.
+        let is_api_server =
+            std::fs::read_to_string(format!("/proc/{pid}/comm")).is_ok_and(|name| name.trim() == "kube-apiserver");
+        let _ = kill(Pid::from_raw(*pid), if is_api_server { Signal::SIGKILL } else { Signal::SIGTERM });
     }
     let is_empty = async || containers::processes_in(group).is_empty().then_some(()).ok_or(());
     let _ = retry(Duration::from_secs(grace.into()), POLL, is_empty).await;

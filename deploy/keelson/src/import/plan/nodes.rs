@@ -70,9 +70,8 @@ pub fn interrupt(pod: &Value) -> Option<Value> {
 /// Unties an object from the old machines and their keys. Returns false if nothing is left of it.
 fn detach(object: &mut Object, node: &str) -> bool {
     if object.is("nodes") {
-        // It begins cordoned, because the old cluster still runs all of the workloads.
         let metadata = json!({ "annotations": null, "managedFields": null });
-        let spec = json!({ "unschedulable": true, "providerID": null, "taints": null });
+        let spec = json!({ "unschedulable": null, "providerID": null, "taints": null });
         merge_patch(&mut object.value, &json!({ "metadata": metadata, "spec": spec, "status": null }));
         return object.name() == node;
     }

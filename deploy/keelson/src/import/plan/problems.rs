@@ -19,6 +19,8 @@ const PATHS: &str = "These use a directory that moves, or that k3s's uninstaller
 const SCRATCH: &str = "These pods begin with empty emptyDir volumes";
 const ENDED: &str = "These pods are running and do not restart, so they fail";
 const DRIVERS: &str = "These CSI drivers must attach and mount their volumes anew, as after a reboot";
+const WEBHOOKS: &str = "The node becomes Ready only once these webhooks on Nodes respond";
+const RERUN: &str = "These Jobs are running, and start their pods anew";
 const PINNED: &str = "These volumes are on the old machines, and do not follow";
 
 pub fn find(objects: &[Object], volumes: &[(String, Volume)], target: &Target<'_>, report: &mut Report) {
@@ -41,6 +43,8 @@ pub fn find(objects: &[Object], volumes: &[(String, Volume)], target: &Target<'_
             (SCRATCH, pod_volumes.iter().any(|volume| volume["emptyDir"].is_object())),
             (ENDED, is_running && !target.is_new_machine && nodes::interrupt(value).is_some()),
             (DRIVERS, object.is("csidrivers.storage.k8s.io")),
+            (WEBHOOKS, object.resource.ends_with("webhookconfigurations") && guards_nodes(value)),
+            (RERUN, target.is_new_machine && object.is("jobs.batch") && value["status"]["active"].as_i64() > Some(0)),
             (PINNED, target.is_new_machine && own_path.is_some()),
         ];
         for (problem, _) in problems.into_iter().filter(|(_, applies)| *applies) {
@@ -48,6 +52,13 @@ pub fn find(objects: &[Object], volumes: &[(String, Volume)], target: &Target<'_
         }
     }
     report.problems.extend(found.into_iter().map(|(problem, names)| format!("{problem}: {}.", some_of(&names))));
+}
+
+fn guards_nodes(configuration: &Value) -> bool {
+    let closed = items(configuration, "/webhooks").iter().filter(|webhook| webhook["failurePolicy"] == "Fail");
+    closed
+        .flat_map(|webhook| items(webhook, "/rules"))
+        .any(|rule| items(rule, "/resources").iter().any(|it| it == "nodes"))
 }
 
 fn admits_ingress_controller(policy: &Value) -> bool {

@@ -156,8 +156,5 @@ fn a_new_machine_gets_nothing_that_is_tied_to_an_old_one() {
     );
     assert_eq!(keys(&plan), ["n/lone", "n/token", "a"]);
     let [pod, secret, node] = [0, 1, 2].map(|index| &plan.objects[index].value);
-    assert_eq!(
-        (&pod["spec"], &secret["data"], &node["spec"]),
-        (&json!({}), &json!({}), &json!({ "unschedulable": true }))
-    );
+    assert_eq!((&pod["spec"], &secret["data"], &node["spec"]), (&json!({}), &json!({}), &json!({})));
 }
