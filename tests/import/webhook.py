@@ -5,11 +5,14 @@ import signal
 import ssl
 import sys
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from typing import Any
+
+Json = dict[str, Any]
 
 FIELDS = {"example.test/v1": "size", "example.test/v2": "length"}
 
 
-def convert(request):
+def convert(request: Json) -> Json:
     version = request["desiredAPIVersion"]
     for widget in request["objects"]:
         # Field managers also have parts of objects converted.
@@ -19,12 +22,12 @@ def convert(request):
     return {"result": {"status": "Success"}, "convertedObjects": request["objects"]}
 
 
-def validate(request):
+def validate(request: Json) -> Json:
     return {"allowed": request["object"]["spec"]["size"] > 0, "status": {"message": "the size must be positive"}}
 
 
 class Handler(BaseHTTPRequestHandler):
-    def do_POST(self):
+    def do_POST(self) -> None:
         review = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
         request = review.pop("request")
         response = convert(request) if review["kind"] == "ConversionReview" else validate(request)
@@ -37,7 +40,7 @@ class Handler(BaseHTTPRequestHandler):
 
 
 class Server(ThreadingHTTPServer):
-    def server_bind(self):
+    def server_bind(self) -> None:
         # The base class would ask DNS for its own name, and the old cluster's DNS is a stand-in.
         self.socket.bind(self.server_address)
 

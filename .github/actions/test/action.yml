@@ -35,6 +35,11 @@ runs:
         sha256sum --check --ignore-missing "$archive.sha256sum" runc.sha256sum
         tar --extract --file "$archive"
         install "runc.$architecture" bin/runc
+    # deploy/test installs upstream's control plane with it, for the scenarios of keelson import.
+    - uses: mamba-org/setup-micromamba@v2
+      if: inputs.arguments == 'all'
+      with:
+        init-shell: none
     - uses: actions/cache@v4
       with:
         path: |
