@@ -51,6 +51,8 @@ confirm_and_uninstall() {
     check_cluster
     check_restarted_container
     check_backup
+    on alpha keelson keys rotate signing
+    is_reader "$(<"$TMPDIR/bound.token")" || die "a rotation of the imported key has ended its tokens"
 }
 
 check_restarted_container() {

@@ -86,7 +86,7 @@ fn require_a_way_back(record: &Record) -> Result<()> {
     directories::require_room(record.volumes.iter().map(|volume| (&*volume.new, &*volume.old)), 0)?;
     match record.volumes.iter().find(|volume| !directories::is_here(volume)) {
         Some(volume) => Err(Error::new(format!("the volume {} has been moved, converted or deleted", volume.name))
-            .hint(format!("put its files into a directory at {}; an empty one will do", quoted(volume.new.display())))),
+            .hint(format!("move it back, or put its files into a directory at {}", quoted(volume.new.display())))),
         None => Ok(()),
     }
 }

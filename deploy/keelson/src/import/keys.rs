@@ -9,6 +9,7 @@ use keelson_cli::{Error, Result};
 use keelson_objects::{meta, names};
 use keelson_supervisor::cluster::Layout;
 use keelson_supervisor::files;
+use keelson_supervisor::keys::{self, Encryption, EncryptionKey, Keyring, Signing};
 use keelson_supervisor::pki::{self, Pair, Pairs};
 use x509_parser::prelude::{GeneralName, Pem};
 
@@ -18,8 +19,7 @@ use super::old::Old;
 pub struct Keys {
     /// The CA that clients trust comes first, and signs. k3s has a second one for its clients' certificates.
     authorities: Pair,
-    signing: String,
-    verifying: String,
+    signing: Signing,
 }
 
 fn directory(old: &Old) -> PathBuf {
@@ -46,11 +46,11 @@ impl Keys {
             Error::tried(format!("use the keys in {}", directory(old).display()), error)
         };
         // After a rotation, the first key signs and the others still verify.
-        let blocks = Vec::from_iter(private.split("-----BEGIN").skip(1).map(|rest| format!("-----BEGIN{rest}")));
-        let public = blocks.iter().map(|block| Ok(rcgen::KeyPair::from_pem(block)?.public_key_pem()));
-        let verifying = public.collect::<Result<String, rcgen::Error>>().map_err(|error| unusable(&error))?;
-        let signing = blocks.into_iter().next().ok_or_else(|| unusable(&"there is no key for tokens"))?;
-        let keys = Self { authorities, signing, verifying };
+        let blocks = private.split("-----BEGIN").skip(1).map(|rest| Signing::first(format!("-----BEGIN{rest}")));
+        let mut all = blocks.collect::<Result<Vec<_>>>().map_err(|error| unusable(&error))?.into_iter();
+        let first = all.next().ok_or_else(|| unusable(&"there is no key for tokens"))?;
+        let keys =
+            Self { authorities, signing: Signing { former: all.map(|it| it.current.public).collect(), ..first } };
         let trial = tempfile::tempdir_in(old.path("/run")).map_err(|error| unusable(&error))?;
         keys.install(&Layout::new(trial.path()))?;
         pki::verify(&Layout::new(trial.path())).map_err(|error| unusable(&error))?;
@@ -59,8 +59,8 @@ impl Keys {
 
     pub fn install(&self, layout: &Layout) -> Result<()> {
         Pairs::lock(layout)?.write("ca", &self.authorities)?;
-        files::write(&layout.pki_file("sa", "key"), self.signing.as_bytes(), 0o600)?;
-        files::write(&layout.pki_file("sa", "pub"), self.verifying.as_bytes(), 0o644)
+        let encryption = Encryption::On { current: EncryptionKey::generate() };
+        keys::install(layout, &Keyring { generation: 1, encryption, signing: Some(self.signing.clone()) })
     }
 }
 

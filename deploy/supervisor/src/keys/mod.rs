@@ -8,5 +8,5 @@ mod keyring;
 mod local;
 
 pub use agreed::{Agreed, follow};
-pub use keyring::{Encryption, EncryptionKey, SECRETS, Signing, SigningKey, prefix_of};
-pub use local::{KEYRING, ensure, load, sealing_secret, users_configuration, verify};
+pub use keyring::{Encryption, EncryptionKey, Keyring, SECRETS, Signing, SigningKey, prefix_of};
+pub use local::{KEYRING, ensure, install, load, sealing_secret, users_configuration, verify};

@@ -37,7 +37,7 @@ fn keys(plan: &Plan) -> Vec<String> {
 }
 
 #[test]
-fn a_replaced_part_goes_with_all_that_it_owns_and_a_namesake_of_the_user_stays() {
+fn a_replaced_part_goes_with_all_that_it_owns_and_what_is_the_users_stays() {
     let of_addon = |name| {
         let (owner, kind) = ("objectset.rio.cattle.io/owner-name", "objectset.rio.cattle.io/owner-gvk");
         json!({ "metadata": { "annotations": { owner: name, kind: "k3s.cattle.io/v1, Kind=Addon" } } })
@@ -125,7 +125,7 @@ fn another_node_is_held_until_it_follows_and_keeps_a_cordon_of_its_own() {
 
 #[test]
 fn a_pod_that_must_not_restart_fails_once_its_node_is_taken_over() {
-    let pod = |name, node, policy, state| {
+    let pod = |name, node, policy, state: &str| {
         let status = json!({ "phase": "Running", "containerStatuses": [{ "state": { state: {} } }] });
         object("pods", name, json!({ "spec": { "nodeName": node, "restartPolicy": policy }, "status": status }))
     };
