@@ -98,12 +98,15 @@ fn require_room(root: &Path) -> Result<()> {
 
 fn copy(image: &Image, from: &Path, to: &Path) -> Result<()> {
     let failed = |error| Error::tried("run ctr", error);
+    // ctr 2 otherwise streams through containerd's transfer service, and can then succeed with an archive that lacks its end.
+    let local = ctr(from, &["images", "export", "--help"])?.contains("--local").then_some("--local");
     let mut export = Command::new("ctr");
-    export.args(ctr_arguments(from, &["images", "export", "-"])).args(&image.names);
+    export.args(ctr_arguments(from, &["images", "export"])).args(local).arg("-").args(&image.names);
     let mut export =
         export.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().map_err(failed)?;
     let imported = Command::new("ctr")
         .args(ctr_arguments(to, &["images", "import"]))
+        .args(local)
         // To unpack now what pods use shortens the time without service.
         .args((!image.is_used).then_some("--no-unpack"))
         .arg("-")
