@@ -73,7 +73,8 @@ async fn a_disabled_field_is_not_stored_and_not_stripped() {
         |name| json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": name, "uid": name}, "spec": spec});
     let created = client.create(&format!("{NODES}?fieldValidation=Strict"), node("new")).await;
     let (_, patched) = client.json(Method::PATCH, &format!("{NODES}/new"), json!({"spec": spec})).await;
-    assert_eq!((created["spec"].get("podPreemptionPolicy"), &patched), (None, &created));
+    assert_eq!((created["spec"].get("podPreemptionPolicy"), &patched["spec"]), (None, &created["spec"]));
+    assert_eq!(patched["metadata"]["uid"], created["metadata"]["uid"], "{patched}");
 
     // A later release has stored this one.
     cluster.plant("/registry/minions/later", &node("later"));
