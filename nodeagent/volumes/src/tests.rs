@@ -1,10 +1,11 @@
 //! Whole jobs on real files, with the test in the place of `keelson` and of the agent. Real restic reads what they write.
 
 use std::fs;
+use std::io::Read as _;
 use std::os::fd::AsRawFd as _;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
@@ -219,6 +220,26 @@ fn what_changes_during_the_copy_is_taken_at_the_pause() {
     assert!(matches!(copied.consistency, Consistency::Paused { .. }), "{copied:?}");
     folder.assert_restores(&copied);
     assert_eq!(folder.shell("ls r/snapshots").trim(), copied.snapshot);
+}
+
+#[test]
+fn a_file_is_copied_once_its_lease_has_been_given_up() {
+    let folder = Folder::with("echo 1 >early");
+    // As an NFS client does with a delegation, the holder gives its lease up when the kernel signals it.
+    let lease = |name: &str| {
+        let script = "import fcntl, signal, sys; signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGIO]); \
+            file = open(sys.argv[1], 'a'); fcntl.fcntl(file, fcntl.F_SETLEASE, fcntl.F_WRLCK); print(flush=True); \
+            signal.sigtimedwait([signal.SIGIO], 60)";
+        let mut holder = Command::new("python3");
+        let mut holder = holder.args(["-c", script]).arg(folder.path(name)).stdout(Stdio::piped()).spawn().unwrap();
+        holder.stdout.take().unwrap().read_exact(&mut [0]).unwrap();
+        holder
+    };
+    let mut holders = vec![lease("v/early")];
+    let copied = folder.back_up_during(|| holders.push(lease("v/late")));
+    assert!(matches!(copied.consistency, Consistency::Paused { .. }), "{copied:?}");
+    assert!(holders.iter_mut().all(|holder| holder.wait().unwrap().success()));
+    folder.assert_restores(&copied);
 }
 
 #[test]

@@ -45,6 +45,7 @@ pub struct Capture {
     /// So much of the disk stays free.
     reserve: u64,
     deadline: Instant,
+    has_met_lease: bool,
 }
 
 /// By default, kept volumes are erased below 15 % and pods are evicted below 10 %. A disk that is that full still lends a little.
@@ -54,6 +55,9 @@ fn reserve(Disk { size, free }: Disk) -> u64 {
 
 impl Capture {
     /// `earlier` is of the last pass, and the pods have stood still since `paused`.
+    ///
+    /// It fails with `WouldBlock` if a changed file has a lease, such as an NFS delegation. The holders have then been asked to give those
+    /// up, which they can do only after the pause.
     pub fn take(
         folder: &Path,
         walk: Walk,
@@ -63,8 +67,17 @@ impl Capture {
     ) -> io::Result<Capture> {
         let (list, data) = (BufWriter::new(tempfile::tempfile_in(folder)?), tempfile::tempfile_in(folder)?);
         let reserve = reserve(Disk::of(&data)?);
-        let mut capture =
-            Capture { list, lines: 0, data, end: 0, unallocated_bytes: 0, unchecked_bytes: 0, reserve, deadline };
+        let mut capture = Capture {
+            list,
+            lines: 0,
+            data,
+            end: 0,
+            unallocated_bytes: 0,
+            unchecked_bytes: 0,
+            reserve,
+            deadline,
+            has_met_lease: false,
+        };
         for found in walk {
             let line = match found {
                 Ok(found) if earlier.has(&found.entry) => Line { entry: found.entry, ..Line::default() },
@@ -77,7 +90,10 @@ impl Capture {
             capture.lines += 1;
             capture.spend(encoded.len() as u64)?;
         }
-        Ok(capture)
+        match capture.has_met_lease {
+            true => Err(io::Error::new(io::ErrorKind::WouldBlock, "its pods keep taking leases on new files")),
+            false => Ok(capture),
+        }
     }
 
     fn set_aside(&mut self, Found { entry, handle, .. }: Found, paused: Timestamp) -> io::Result<Line> {
@@ -85,7 +101,10 @@ impl Capture {
         if handle.metadata().is_file() {
             match charge(&mut self.unallocated_bytes, &handle).and_then(|()| handle.reader()) {
                 Ok(file) => self.append(&file, entry.size)?,
-                Err(error) => return Ok(Line { flaw: Some(unreadable(entry.path(), &error)), ..Line::default() }),
+                Err(error) => {
+                    self.has_met_lease |= error.kind() == io::ErrorKind::WouldBlock;
+                    return Ok(Line { flaw: Some(unreadable(entry.path(), &error)), ..Line::default() });
+                }
             }
         }
         let changed = Entry::read(&Handle::open(&handle.path())?, entry.path())?.changed();

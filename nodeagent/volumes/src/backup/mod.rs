@@ -30,6 +30,9 @@ use volume::Volume;
 const SHORT_PASS: Duration = Duration::from_secs(20);
 const SMALL_PASS_BYTES: u64 = 256 << 20;
 const MAX_PASSES_AHEAD: usize = 3;
+/// A pause that meets leases is repeated so often, each time after their holders have had a moment to give them up.
+const MAX_PAUSES: usize = 5;
+const RECALL_TIME: Duration = Duration::from_millis(500);
 
 pub fn back_up(
     link: &Arc<Link>,
@@ -59,7 +62,7 @@ pub fn back_up(
         (is_unchanged, consistency) = (copy_live(link, &mut volumes, 1)?, Consistency::Hooks);
     }
     if !is_unchanged && !max_pause.is_zero() {
-        match pause(agent, &images.pool.folder, &volumes, max_pause) {
+        match pause_until_unleased(agent, &images.pool.folder, &volumes, max_pause) {
             Ok(taken) => paused = Some(taken),
             Err(error) if error.kind() == io::ErrorKind::TimedOut => {
                 flaws.push(format!(
@@ -101,6 +104,21 @@ struct Paused {
     time: Timestamp,
     length: Duration,
     captures: Vec<Capture>,
+}
+
+fn pause_until_unleased(
+    agent: &UnixStream,
+    folder: &Path,
+    volumes: &[Volume<'_>],
+    max_pause: Duration,
+) -> io::Result<Paused> {
+    for _ in 1..MAX_PAUSES {
+        match pause(agent, folder, volumes, max_pause) {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => std::thread::sleep(RECALL_TIME),
+            outcome => return outcome,
+        }
+    }
+    pause(agent, folder, volumes, max_pause)
 }
 
 fn pause(agent: &UnixStream, folder: &Path, volumes: &[Volume<'_>], max_pause: Duration) -> io::Result<Paused> {

@@ -7,6 +7,7 @@ use std::ops::Range;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use keelson_copier::{Size, TOP};
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
@@ -25,6 +26,10 @@ const MAX_NAMED_FLAWS: usize = 5;
 /// Holes, and a file under each further name, are read like data and cost a tenant no room. Without a limit, one volume could keep
 /// the backup of all busy for months.
 const MAX_UNALLOCATED_BYTES: u64 = 1 << 40;
+/// How long a pass waits for leases on files in all, beyond [`PROMPT_RECALL`] for each. An NFS client returns its delegation at once, and one that is gone loses it within a minute.
+const LEASE_TIMEOUT: Duration = Duration::from_secs(60);
+const PROMPT_RECALL: Duration = Duration::from_millis(100);
+const LEASE_POLL: Duration = Duration::from_millis(2);
 
 pub struct Item {
     pub entry: Entry,
@@ -55,6 +60,8 @@ pub struct Account {
     unread: Vec<u64>,
     files: u64,
     unallocated_bytes: u64,
+    /// The time spent on leases that were not given up at once. A pod can hold one on each of its files.
+    lease_delay: Duration,
     pub size: Size,
     pub flaws: Vec<String>,
 }
@@ -167,10 +174,26 @@ pub fn charge(unallocated_bytes: &mut u64, handle: &Handle) -> io::Result<()> {
 }
 
 impl Reader {
+    /// Opens the file when its lease has been given up, if it has one. The first attempt asks the holder for that.
+    fn open(&self, handle: &Handle) -> io::Result<File> {
+        let (begun, timeout) = (Instant::now(), LEASE_TIMEOUT.saturating_sub(self.shared.account.lock().lease_delay));
+        loop {
+            match handle.reader() {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock && begun.elapsed() < timeout => {
+                    std::thread::sleep(LEASE_POLL)
+                }
+                outcome => {
+                    self.shared.account.lock().lease_delay += begun.elapsed().saturating_sub(PROMPT_RECALL);
+                    return outcome;
+                }
+            }
+        }
+    }
+
     fn try_read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         if let Content::Live(handle) = &self.item.content {
             charge(&mut self.shared.account.lock().unallocated_bytes, handle)?;
-            let file = handle.reader()?;
+            let file = self.open(handle)?;
             // Without it, reading a volume writes each of its inodes.
             let _ = fcntl(&file, FcntlArg::F_SETFL(OFlag::O_NOATIME));
             kernel::settle(&file)?;
