@@ -14,7 +14,7 @@ use crate::network::{customdns, endpoints, endpointslice, endpointslicemirroring
 use crate::options::Options;
 use crate::volumes::{
     attachdetach, ephemeralvolume, localvolume, persistentvolume, storageprotection, volumefailover, volumemove,
-    volumeoperation, volumesnapshot,
+    volumeoperation, volumesharing, volumesnapshot,
 };
 use crate::workloads::{
     configrollout, cronjob, daemonset, deployment, devicetaints, disruption, horizontalpodautoscaler, job, replicaset,
@@ -55,6 +55,7 @@ const ENTRIES: &[Entry] = &[
     volumemove::ENTRY,
     volumeoperation::ENTRY,
     volumefailover::ENTRY,
+    volumesharing::ENTRY,
     volumesnapshot::ENTRY,
     attachdetach::ENTRY,
     ephemeralvolume::ENTRY,

@@ -20,6 +20,7 @@ mod process;
 mod released;
 mod run;
 pub mod server;
+mod sharing;
 mod shutdown;
 mod sized;
 mod standby;

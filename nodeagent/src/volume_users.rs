@@ -27,6 +27,10 @@ pub async fn fence_if_unused(
 
 /// Returns true if a pod has the volume or is about to get it. One that was deleted by force is known only by its directory.
 async fn is_used(context: &Context, pods: &Directory, volume: Arc<PersistentVolume>) -> std::io::Result<bool> {
+    // The server of a shared volume runs for as long as any node has a pod of it.
+    if context.servers().directory(volume.metadata.name.as_deref().unwrap_or_default()).exists() {
+        return Ok(true);
+    }
     let is_released = volume.status.as_ref().is_some_and(|status| status.phase.as_deref() == Some("Released"));
     let claim = claim_of(&volume).filter(|_| !is_released).cloned().unwrap_or_default();
     let has_claim = |pod: &Arc<Pod>| {

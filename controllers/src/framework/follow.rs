@@ -32,7 +32,8 @@ pub async fn changes_beside<K: Object, T: Cached>(
     changes_of(informer.subscribe_to(is_beside), targets, queue, changed).await;
 }
 
-async fn changes_of<K: Cached, T: Cached>(
+/// The same for the objects of a subscription.
+pub(crate) async fn changes_of<K: Cached, T: Cached>(
     mut changes: Subscription<K>,
     targets: &Informer<T>,
     queue: &WorkQueue<ObjectKey>,

@@ -13,5 +13,6 @@ mod switch;
 pub mod volumefailover;
 pub mod volumemove;
 pub mod volumeoperation;
+pub mod volumesharing;
 pub mod volumesnapshot;
 mod writes;

@@ -1,7 +1,7 @@
 //! The one write that points a local volume to another node, after a move or a failover.
 
 use k8s_openapi::api::core::v1::{Node, PersistentVolume};
-use keelson_client::local_volumes::{affinity, annotation_patch, image_mode, path_on, state_of};
+use keelson_client::local_volumes::{affinity_on, annotation_patch, image_mode, path_on, state_of};
 use keelson_objects::storage::directories::{CREATE, NODE};
 use keelson_volume::moves::{self, ARRIVAL, Arrival};
 use keelson_volume::standby::{FAILOVER, PAIR, PROTECTION, REPORT, SUPERSEDED, UNPLACED};
@@ -19,6 +19,7 @@ pub fn patch(volume: &PersistentVolume, to: &Node, arrival: Arrival) -> Option<V
     annotations[PAIR] = json!(after.pair);
     annotations[REPORT] = json!(after.report);
     annotations[UNPLACED] = json!(after.unplaced);
+    annotations[keelson_volume::sharing::SERVER] = Value::Null;
     annotations[PROTECTION] = Value::Null;
     if after.image.operation.is_some() {
         annotations[keelson_volume::image::REPORT] = json!(after.image.report);
@@ -27,6 +28,6 @@ pub fn patch(volume: &PersistentVolume, to: &Node, arrival: Arrival) -> Option<V
     annotations[SUPERSEDED] = json!(after.superseded);
     let mut patch = annotation_patch(volume.metadata.resource_version.as_deref(), annotations);
     patch["metadata"]["labels"] = json!({NODE: after.node, keelson_volume::standby::NODE: after.standby()});
-    patch["spec"] = json!({"local": {"path": path}, "nodeAffinity": affinity(to)});
+    patch["spec"] = json!({"local": {"path": path}, "nodeAffinity": affinity_on(to, after.is_shared())});
     Some(patch)
 }

@@ -15,6 +15,7 @@ use nodeagent_resources::devices::Devices;
 use nodeagent_resources::volumes::certificates::Certificates;
 use nodeagent_resources::volumes::directories::Directories;
 use nodeagent_resources::volumes::provision::Provision;
+use nodeagent_resources::volumes::shared::{Mounts, Servers};
 use nodeagent_resources::volumes::tokens::Tokens;
 use nodeagent_runtime::Runtime;
 use nodeagent_volumes::sized::Images;
@@ -144,6 +145,18 @@ impl Context {
     #[doc(hidden)]
     pub fn images(&self) -> Images {
         self.provision.images(&self.directories())
+    }
+
+    /// Returns the NFS servers of the node's shared volumes.
+    #[doc(hidden)]
+    pub fn servers(&self) -> Servers {
+        Servers::new(self.runtime.state_dir())
+    }
+
+    /// Returns the node's mounts of shared volumes.
+    #[doc(hidden)]
+    pub fn shared_mounts(&self) -> Mounts {
+        Mounts::new(self.runtime.state_dir())
     }
 
     pub fn is_shutting_down(&self) -> bool {

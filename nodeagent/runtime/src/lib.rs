@@ -48,6 +48,7 @@ mod released;
 mod request;
 mod resize;
 mod sandbox;
+mod service_networks;
 mod shims;
 mod snapshot;
 mod space;

@@ -96,7 +96,8 @@ impl Runtime {
     pub async fn collect_garbage(&self, cgroup_root: &str) -> Result<(), Error> {
         let inner = &self.inner;
         let sandboxes = inner.table.sandboxes();
-        let living: HashSet<String> = sandboxes.iter().map(|sandbox| sandbox.id.clone()).collect();
+        let mut living: HashSet<String> = sandboxes.iter().map(|sandbox| sandbox.id.clone()).collect();
+        living.extend(self.service_networks()?);
         inner.network.collect_garbage(&living).await?;
         for name in inner.namespaces.names()? {
             if !living.contains(&name) {

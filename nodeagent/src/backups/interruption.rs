@@ -3,6 +3,7 @@
 //! The copier and the agent each end a pause at its deadline, so either may hang or die. What has to be undone is also written down
 //! before it is done, for the next agent if both die.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -64,7 +65,7 @@ impl Undo {
 fn thaw(freezers: &[Freezer]) {
     for freezer in freezers {
         if let Err(error) = freezer.thaw() {
-            tracing::error!(cgroup = %freezer.0.display(), %error, "cannot resume a pod");
+            tracing::error!(?freezer, %error, "cannot resume a pod or an NFS server");
         }
     }
 }
@@ -99,6 +100,8 @@ pub struct Interruption {
     record: PathBuf,
     /// With each, the right to interrupt it. Two servers may back up at the same time.
     sandboxes: Vec<(Sandbox, OwnedSemaphorePermit)>,
+    /// The NFS servers of the shared volumes, with the same right.
+    servers: Vec<(Freezer, OwnedSemaphorePermit)>,
     undo: Undo,
     timer: Option<AbortOnDropHandle<()>>,
 }
@@ -106,17 +109,29 @@ pub struct Interruption {
 impl Interruption {
     pub fn new(context: Context, pods: Directory, folder: PathBuf) -> Interruption {
         let record = context.runtime.state_directory().join(RECORDS).join(format!("{:016x}", rand::random::<u64>()));
-        Interruption { context, pods, folder, record, sandboxes: Vec::new(), undo: Undo::default(), timer: None }
+        Interruption {
+            context,
+            pods,
+            folder,
+            record,
+            sandboxes: Vec::new(),
+            servers: Vec::new(),
+            undo: Undo::default(),
+            timer: None,
+        }
     }
 
     /// Takes the right to interrupt the pods of these volumes.
     pub async fn hold(&mut self, volumes: &[String], over: &CancellationToken) -> Result<(), String> {
-        let acquired = over.run_until_cancelled(tokio::time::timeout(hooks::MAX_TIMEOUT, self.acquire(volumes))).await;
-        self.sandboxes = acquired.and_then(Result::ok).ok_or("another backup keeps its pods busy")??;
+        let acquire = async { Ok::<_, String>((self.acquire(volumes).await?, self.acquire_servers(volumes).await)) };
+        let acquired = over.run_until_cancelled(tokio::time::timeout(hooks::MAX_TIMEOUT, acquire)).await;
+        (self.sandboxes, self.servers) =
+            acquired.and_then(Result::ok).ok_or("another backup keeps its pods busy")??;
         Ok(())
     }
 
-    /// Holds the pods and runs their pre hooks. Returns whether one has run.
+    /// Holds the pods and runs their pre hooks. Returns whether hooks have made all volumes consistent. They never do for a shared
+    /// volume, whose pods may be anywhere.
     pub async fn begin(&mut self, volumes: &[String], over: &CancellationToken) -> Result<bool, String> {
         self.hold(volumes, over).await?;
         let mut pre_hooks = Vec::new();
@@ -130,7 +145,8 @@ impl Interruption {
         self.save()?;
         // They run side by side, so that many pods take no longer than one.
         let outcomes = futures::future::join_all(pre_hooks.iter().map(|call| call.run(&self.context.runtime))).await;
-        outcomes.into_iter().try_fold(!pre_hooks.is_empty(), |have_all_run, outcome| Ok(outcome? && have_all_run))
+        let has_hooks = !pre_hooks.is_empty() && self.servers.is_empty();
+        outcomes.into_iter().try_fold(has_hooks, |have_all_run, outcome| Ok(outcome? && have_all_run))
     }
 
     async fn acquire(&self, volumes: &[String]) -> Result<Vec<(Sandbox, OwnedSemaphorePermit)>, String> {
@@ -150,6 +166,18 @@ impl Interruption {
         Ok(acquired)
     }
 
+    async fn acquire_servers(&self, volumes: &[String]) -> Vec<(Freezer, OwnedSemaphorePermit)> {
+        let (runtime, mut acquired) = (&self.context.runtime, Vec::new());
+        // The set puts them in order, as for the sandboxes.
+        for name in BTreeSet::from_iter(volumes) {
+            let Some(record) = self.context.servers().record(name) else { continue };
+            let (id, is_ipv6) = (record.network, record.server.address.is_ipv6());
+            let freezer = Freezer::Server { namespace: runtime.service_namespace(&id), is_ipv6 };
+            acquired.push((freezer, runtime.pauses().turns.acquire(&id).await));
+        }
+        acquired
+    }
+
     /// A container that does not run has no hook.
     async fn calls(&self, sandbox: &Sandbox) -> Result<[Option<Call>; 2], String> {
         let name = &sandbox.pod.name;
@@ -166,9 +194,10 @@ impl Interruption {
     }
 
     pub fn pause(&mut self, longest: Duration) -> Result<Vec<Freezer>, String> {
-        let freezer = |(sandbox, _): &(Sandbox, _)| self.context.runtime.freezer(sandbox).map(Freezer);
+        let freezer = |(sandbox, _): &(Sandbox, _)| self.context.runtime.freezer(sandbox).map(Freezer::Cgroup);
         self.undo.freezers =
             self.sandboxes.iter().map(freezer).collect::<Option<_>>().ok_or("its node has no cgroup freezer")?;
+        self.undo.freezers.extend(self.servers.iter().map(|(freezer, _)| freezer.clone()));
         self.save()?;
         self.excuse_from_probes(longest);
         let freezers = self.undo.freezers.clone();
@@ -187,6 +216,7 @@ impl Interruption {
         }
         let outcome = std::mem::take(&mut self.undo).finish(&self.record, &self.context.runtime).await;
         self.sandboxes.clear();
+        self.servers.clear();
         outcome
     }
 

@@ -7,10 +7,9 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::Node;
 use keelson_client::informer::Informer;
 use keelson_nftables::fields::meta;
-use keelson_nftables::{
-    Batch, Chain, Element, Error, Hook, IpVersion, Reject, Rule, Set, Table, Verdict, dump, priority,
-};
+use keelson_nftables::{Batch, Chain, Hook, IpVersion, Reject, Rule, Set, Table, Verdict, priority};
 use keelson_objects::fencing::Fence;
+use nodeagent_host::network::address_table;
 use nodeagent_host::untrusted::blocking;
 
 use crate::node::routes::subnets;
@@ -25,7 +24,9 @@ pub async fn run(nodes: &Informer<Node>) {
     while is_open {
         let wanted: BTreeSet<IpAddr> = nodes.store().values().flat_map(|node| fenced_addresses(node)).collect();
         let has_changed = installed.as_ref() != Some(&wanted);
-        installed = match blocking(move || install(&wanted, has_changed).map(|()| wanted)).await {
+        let install =
+            move || address_table::install([TABLE, "pods"], &wanted, has_changed, add_chains).map(|()| wanted);
+        installed = match blocking(install).await {
             Ok(Ok(wanted)) => Some(wanted),
             failure => {
                 tracing::warn!(?failure, "cannot refuse the traffic of fenced pods");
@@ -46,35 +47,13 @@ fn fenced_addresses(node: &Node) -> Vec<IpAddr> {
     fence.pods.into_values().flatten().filter(|address| subnets.iter().any(|it| it.contains(address))).collect()
 }
 
-fn install(addresses: &BTreeSet<IpAddr>, has_changed: bool) -> Result<(), Error> {
-    let mut batch = Batch::default();
-    for version in IpVersion::BOTH {
-        let table = Table::new(version.family(), TABLE);
-        if dump::tables(version.family())?.iter().any(|name| name == TABLE) {
-            if !has_changed {
-                continue;
-            }
-            batch.delete_table(&table);
-        }
-        let elements: Vec<_> = addresses.iter().copied().filter(|it| version.has(*it)).map(Element::new).collect();
-        if !elements.is_empty() {
-            add_table(&mut batch, &table, version, elements);
-        }
-    }
-    if batch.is_empty() { Ok(()) } else { batch.commit() }
-}
-
-fn add_table(batch: &mut Batch, table: &Table, version: IpVersion, addresses: Vec<Element>) {
-    let pods = Set::new("pods", &[version.address_type()]);
-    batch.add_table(table);
-    batch.add_set(table, &pods);
-    batch.add_elements(table, &pods, addresses);
+fn add_chains(batch: &mut Batch, table: &Table, version: IpVersion, pods: &Set) {
     batch.add_chain(table, &Chain::filter("prerouting", Hook::Prerouting, priority::RAW));
     // The resets for the node's own connections arrive on loopback, in the pod's name.
     batch.add_rule(table, "prerouting", &Rule::new().begins(meta::IIFNAME, "lo\0").verdict(Verdict::Accept));
-    batch.add_rule(table, "prerouting", &Rule::new().among(&[version.source()], &pods).verdict(Verdict::Drop));
+    batch.add_rule(table, "prerouting", &Rule::new().among(&[version.source()], pods).verdict(Verdict::Drop));
     for (chain, hook) in [("forward", Hook::Forward), ("output", Hook::Output)] {
-        let to_pod = || Rule::new().among(&[version.destination()], &pods);
+        let to_pod = || Rule::new().among(&[version.destination()], pods);
         batch.add_chain(table, &Chain::filter(chain, hook, priority::FILTER));
         // A reset makes a client connect again, where it would otherwise retransmit for a quarter of an hour.
         batch.add_rule(table, chain, &to_pod().is(meta::L4PROTO, libc::IPPROTO_TCP as u8).reject(Reject::TcpReset));

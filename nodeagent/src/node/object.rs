@@ -120,6 +120,10 @@ impl Description {
         if !annotations.contains_key(PROVIDED_IPS) && keelson_client::cloud::has_provider(&known) {
             patch["metadata"]["annotations"][PROVIDED_IPS] = Value::Null;
         }
+        let sharing = keelson_volume::sharing::CAPABLE;
+        if !labels.contains_key(sharing) && keelson_client::local_volumes::can_share(&known) {
+            patch["metadata"]["labels"][sharing] = Value::Null;
+        }
         match (cloud.provider_id(), known.spec.as_ref().and_then(|spec| spec.provider_id.as_deref())) {
             (Some(given), None | Some("")) => patch["spec"] = json!({"providerID": given}),
             (Some(given), Some(kept)) if given != kept => {

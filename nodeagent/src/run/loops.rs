@@ -31,7 +31,7 @@ use crate::node::{forwarding, watch};
 use crate::options::Options;
 use crate::shutdown::Warden;
 use crate::usage::Meter;
-use crate::{cri, fencing, local_volumes, overuse, server, sized};
+use crate::{cri, fencing, local_volumes, overuse, server, sharing, sized};
 
 /// The state that the agent's loops share.
 pub struct Loops {
@@ -144,7 +144,7 @@ impl Loops {
         Ok(())
     }
 
-    /// Registers CSI drivers, moves local volumes, maintains sized ones, and removes those that have been released.
+    /// Registers CSI drivers, moves and shares local volumes, maintains sized ones, and removes those that have been released.
     async fn maintain_volumes(&self, identity: TlsFiles) -> Result<(), Error> {
         let Loops { context, volumes, .. } = self;
         let directories = context.directories();
@@ -173,6 +173,8 @@ impl Loops {
                 crate::standby::run(mover.clone()),
                 moves::run(mover),
                 sized::run(sized),
+                supervised!("nfs-servers", sharing::serve(context, volumes, &self.nodes)),
+                supervised!("nfs-mounts", sharing::watch_mounts(context, &self.directory)),
                 supervised!("volume-use", overuse::run(context, volumes))
             )
         };

@@ -7,8 +7,10 @@ use std::time::Duration;
 
 use keelson_objects::storage::directories::{CONFIRMS, FOLDER};
 use keelson_volume::moves::CAPABLE;
+use nodeagent_host::machine::kernel;
 use nodeagent_host::machine::readings::Machine;
 use nodeagent_host::machine::thresholds::Thresholds;
+use nodeagent_host::network::has_foreign_configuration;
 use nodeagent_host::resources::quantity_milli;
 use nodeagent_images::registries::providers::Providers;
 use nodeagent_pods::context::NodeFacts;
@@ -130,10 +132,15 @@ pub fn describe_node(
     version: &runtime::Version,
 ) -> Result<Description, Error> {
     let directories = Directories::new(&facts.root_dir, &facts.name);
+    let mut labels = object::parse_labels(&options.node_labels).map_err(Error::Options)?;
+    // Another network's plugin would give no address to a server, which is not a pod.
+    if kernel::has_nfs() && !has_foreign_configuration(&options.cni_conf_dir).unwrap_or(false) {
+        labels.entry(keelson_volume::sharing::CAPABLE.to_owned()).or_insert_with(|| "true".to_owned());
+    }
     Ok(Description {
         name: facts.name.clone(),
         ips: facts.ips.clone(),
-        labels: object::parse_labels(&options.node_labels).map_err(Error::Options)?,
+        labels,
         taints: object::parse_taints(&options.register_with_taints).map_err(Error::Options)?,
         annotations: [
             (FOLDER.to_owned(), directories.folder().display().to_string()),

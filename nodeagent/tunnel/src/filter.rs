@@ -132,8 +132,13 @@ impl Filter {
 
     /// Matches a pod's address on an interface that leads off the node unencrypted.
     fn exposed(&self, address: Field, interface: Field) -> Rule {
-        let inner = [DEVICE, &self.bridge, "lo"].map(Data::interface);
-        inner.into_iter().fold(Rule::new().within(address, self.pods), |rule, name| rule.is_not(interface, name))
+        let rule = self.off_pod_links(Rule::new().within(address, self.pods), interface);
+        [DEVICE, "lo"].map(Data::interface).into_iter().fold(rule, |rule, name| rule.is_not(interface, name))
+    }
+
+    /// Narrows the rule to interfaces that lead neither to the node's pods nor to its NFS servers.
+    fn off_pod_links(&self, rule: Rule, interface: Field) -> Rule {
+        rule.is_not(interface, Data::interface(&self.bridge)).lacks_prefix(interface, keelson_mesh::SERVER_LINKS)
     }
 
     /// Matches a packet with this mark on its way to another node's own address.
@@ -156,9 +161,8 @@ impl Filter {
     /// The machine's own addresses stay open, in case a range overlaps its site's network. The cluster DNS has such an address, but its
     /// queries are not tracked.
     fn neighbors(&self, services: &[IpNet]) -> Vec<Rule> {
-        let on_the_link = Rule::new()
-            .is(ARRIVAL_LINK_TYPE, Data::bytes(&libc::ARPHRD_ETHER.to_ne_bytes()))
-            .is_not(meta::IIFNAME, Data::interface(&self.bridge));
+        let on_ethernet = Rule::new().is(ARRIVAL_LINK_TYPE, Data::bytes(&libc::ARPHRD_ETHER.to_ne_bytes()));
+        let on_the_link = self.off_pod_links(on_ethernet, meta::IIFNAME);
         let unasked = |range: &IpNet| {
             let rule = on_the_link.clone().within(self.version.destination(), *range);
             let routed = rule.clone().has(ct::STATE, ct::NEW | ct::INVALID);
@@ -190,7 +194,7 @@ impl Filter {
     /// A peer reaches this node, its pods and its Services, but not the network around it. Nor can that network route into the tunnel.
     fn forward(&self) -> Vec<Rule> {
         let transit = [(meta::IIFNAME, meta::OIFNAME), (meta::OIFNAME, meta::IIFNAME)]
-            .map(|(tunnel, other)| on_device(tunnel).is_not(other, Data::interface(&self.bridge)));
+            .map(|(tunnel, other)| self.off_pod_links(on_device(tunnel), other));
         let unasked = |rule: Rule| {
             [rule.clone().has(ct::STATE, ct::NEW).lacks(ct::STATUS, ct::DNAT), rule.has(ct::STATE, ct::INVALID)]
         };

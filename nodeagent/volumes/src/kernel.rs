@@ -4,11 +4,21 @@ use std::fs::File;
 use std::io;
 use std::ops::Range;
 use std::os::fd::{AsFd, AsRawFd as _};
+use std::path::Path;
 use std::time::Duration;
 
 use nix::errno::Errno;
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use nix::unistd::{Whence, lseek};
+
+/// Runs `work` on a thread of its own, which has entered the network namespace that is bound to this file.
+pub fn in_network<T: Send>(namespace: &Path, work: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
+    let enter = || {
+        nix::sched::setns(File::open(namespace)?, nix::sched::CloneFlags::CLONE_NEWNET)?;
+        work()
+    };
+    std::thread::scope(|scope| scope.spawn(enter).join()).map_err(|_| io::Error::other("the thread panicked"))?
+}
 
 /// Runs `work` with less claim to the disk and the CPU than others have. The threads that it starts inherit that.
 pub fn yielding<T: Send>(work: impl FnOnce() -> T + Send) -> T {

@@ -2,13 +2,13 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use k8s_openapi::api::core::v1::{Node, PersistentVolume, VolumeNodeAffinity};
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, VolumeNodeAffinity};
 use keelson_objects::fencing::Fence;
 use keelson_objects::storage::PROVISIONED_BY;
 use keelson_objects::storage::directories::{FOLDER, NODE};
 use keelson_objects::storage::sized::{self, Mode, Shape};
-use keelson_volume::Volume;
 use keelson_volume::failover::Health;
+use keelson_volume::{Volume, sharing};
 use serde_json::{Value, json};
 
 use crate::{Client, Error, Patch};
@@ -58,12 +58,34 @@ pub fn path_on(node: &Node, volume: &str, image: Option<Mode>) -> Option<String>
     Some(format!("{}/{relative}", node.metadata.annotations.as_ref()?.get(FOLDER)?))
 }
 
+/// Returns true if pods on all nodes can use the volume. It parses nothing, unlike [`state_of`].
+pub fn is_shared(volume: &PersistentVolume) -> bool {
+    volume.metadata.annotations.as_ref().is_some_and(|annotations| annotations.contains_key(sharing::CLIENTS))
+}
+
+/// Returns true if the claim asks for pods on several nodes.
+pub fn wants_sharing(claim: &PersistentVolumeClaim) -> bool {
+    sharing::is_requested(claim.spec.iter().flat_map(|spec| spec.access_modes.iter().flatten()).map(String::as_str))
+}
+
+/// Returns true if the node can serve and mount shared volumes.
+pub fn can_share(node: &Node) -> bool {
+    node.metadata.labels.as_ref().and_then(|labels| labels.get(sharing::CAPABLE)).is_some_and(|value| value == "true")
+}
+
 /// Returns an affinity that only this node matches.
 pub fn affinity(node: &Node) -> VolumeNodeAffinity {
+    affinity_on(node, false)
+}
+
+/// Returns the affinity of a volume on this node. That of a shared one has a second term, for all nodes that can mount it.
+pub fn affinity_on(node: &Node, is_shared: bool) -> VolumeNodeAffinity {
     let label = node.metadata.labels.as_ref().and_then(|labels| labels.get(HOSTNAME));
     let hostnames = Vec::from_iter(label.or(node.metadata.name.as_ref()));
-    let term = json!({"matchExpressions": [{"key": HOSTNAME, "operator": "In", "values": hostnames}]});
-    crate::codecs::from_value(json!({"required": {"nodeSelectorTerms": [term]}})).expect("it is an affinity")
+    let term = |key, values| json!({"matchExpressions": [{"key": key, "operator": "In", "values": values}]});
+    let mut terms = vec![term(HOSTNAME, json!(hostnames))];
+    terms.extend(is_shared.then(|| term(sharing::CAPABLE, json!(["true"]))));
+    crate::codecs::from_value(json!({"required": {"nodeSelectorTerms": terms}})).expect("it is an affinity")
 }
 
 /// Returns the address by which other nodes reach the node.

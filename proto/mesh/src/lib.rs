@@ -24,6 +24,8 @@ pub const PROCESS: &str = "tunnel";
 pub const DEVICE: &str = "keelson-wg";
 /// The device of the unencrypted tunnel.
 pub const VXLAN_DEVICE: &str = "keelson-vxlan";
+/// How the names of the links to a node's NFS servers begin. Each has an address of the pod network, and is not on the pods' bridge.
+pub const SERVER_LINKS: &str = "keelson-s";
 /// WireGuard takes over the UDP port of VXLAN, so switching it on needs no change to firewalls.
 pub const PORT: u16 = 4790;
 /// Servers relay on this TCP port.

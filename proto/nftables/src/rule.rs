@@ -159,9 +159,25 @@ impl Rule {
         icmpv6.between(icmp::TYPE, SOLICITATION, ADVERTISEMENT).is(ip6::HOPLIMIT, u8::MAX)
     }
 
+    /// Of packets that this machine sends: their socket was made in a cgroup of version 2 other than the root, which is where the
+    /// kernel's own threads are. It needs Linux 5.13.
+    #[doc(hidden)]
+    pub fn socket_below_root_cgroup(self) -> Rule {
+        const NFT_SOCKET_CGROUPV2: u32 = 3;
+        // The expression ends the rule if the cgroup has no ancestor at level 1.
+        let ancestor = Attributes::default().number(1, NFT_SOCKET_CGROUPV2).number(2, REGISTER).number(3, 1);
+        self.push("socket", ancestor).compare_loaded(Comparison::NotEqual, &[0; 8], 8)
+    }
+
     /// The name of an interface begins so (`veth*`).
     pub fn begins(self, interface: Field, prefix: &str) -> Rule {
         self.load(&[interface]).compare_loaded(Comparison::Equal, prefix.as_bytes(), prefix.len())
+    }
+
+    /// The name of an interface does not begin so.
+    #[doc(hidden)]
+    pub fn lacks_prefix(self, interface: Field, prefix: &str) -> Rule {
+        self.load(&[interface]).compare_loaded(Comparison::NotEqual, prefix.as_bytes(), prefix.len())
     }
 
     pub fn among(self, fields: &[Field], set: &Set) -> Rule {

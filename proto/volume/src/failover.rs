@@ -2,27 +2,15 @@
 
 use std::time::Duration;
 
+pub use crate::health::Health;
 use crate::standby::{Abandoned, Failover, Freshness, Loss, MAX_DATA_LOSS, Stage, Superseded};
 use crate::table::{Activity, State};
 use crate::volume::{Volume, common_pair, next_generation};
 
 /// A fence takes about this long, all of which counts as lost.
 const LOSS_BY_FENCE: Duration = Duration::from_secs(30);
-/// The same for a node that has lost the API, and still renews its lease.
+/// The same for a node that has lost the API and still renews its lease, and for one that only serves a shared volume and so has no lease.
 const LOSS_BY_LATE_FENCE: Duration = Duration::from_secs(180);
-
-/// How a node is.
-#[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub enum Health {
-    #[default]
-    Healthy,
-    /// The agent says so, and may still update the standby. A Node that is gone counts as this too.
-    NotReady,
-    /// The agent no longer reports. Its pods may still run.
-    Silent,
-    /// The node's Fence says `stopped`.
-    Fenced,
-}
 
 #[derive(Clone, Debug, Default)]
 pub struct Situation {
@@ -33,11 +21,13 @@ pub struct Situation {
     pub is_standby_cordoned: bool,
     /// True if a pod that is bound to the primary and has not ended uses a member.
     pub is_in_use: bool,
-    /// True if one of those pods runs without fast failover.
+    /// The health of each other node on which such a pod uses a shared member.
+    pub clients: Vec<Health>,
+    /// True if a pod on the primary runs without fast failover.
     pub has_unfenced_pod: bool,
-    /// For how long the controller has seen none of those pods that could have started.
+    /// For how long the controller has seen none of all those pods that could have started.
     pub unused_for: Duration,
-    /// True if `primary` and `is_in_use` were read from the API server, later than `group`.
+    /// True if `primary`, `is_in_use` and `clients` were read from the API server, later than `group`.
     pub is_fresh: bool,
     /// True if the store would have no quorum without the primary's machine.
     pub is_needed_for_quorum: bool,
@@ -66,6 +56,8 @@ pub enum Obstacle {
     LimitLowered,
     #[error("its limit for the loss is below the {LOSS_BY_FENCE:?} that fencing takes")]
     LimitTooLow,
+    #[error("its limit for the loss is below the {LOSS_BY_LATE_FENCE:?} that a shared volume needs")]
+    LimitTooLowForSharing,
     #[error("its node is not fenced")]
     NotFenced,
     #[error("its standby's node is cordoned")]
@@ -89,7 +81,7 @@ pub enum Step {
     Nothing,
     /// Tells the user why the group does not fail over.
     Explain(Obstacle),
-    /// Deletes the pods on the primary, whose agent confirms their end.
+    /// Deletes the pods, whose agents confirm their end.
     StopPods,
     /// Asks for the situation again, with [`Situation::is_fresh`].
     ReadFresh,
@@ -171,8 +163,14 @@ impl Situation {
         matches!(self.primary, Health::Healthy | Health::NotReady)
     }
 
+    fn has_pods(&self) -> bool {
+        self.is_in_use || !self.clients.is_empty()
+    }
+
+    /// Returns true if each pod is on a node whose agent would confirm its end.
     fn can_stop_pods(&self) -> bool {
-        self.is_agent_up() && self.bad_copy().is_some()
+        let can_stop_own = self.is_agent_up() && self.bad_copy().is_some();
+        (can_stop_own || !self.is_in_use) && self.clients.iter().all(|client| *client == Health::Healthy)
     }
 
     /// Fails unless the group would fail over by itself if its machine died now.
@@ -184,6 +182,8 @@ impl Situation {
         after_fence.check(Some(self.max_loss.ok_or(Obstacle::NoLimit)?))?;
         unless(self.group.iter().any(|member| member.freshness() != Freshness::Current), Obstacle::NotCurrent)?;
         unless(self.max_loss < Some(LOSS_BY_FENCE), Obstacle::LimitTooLow)?;
+        let is_shared = self.group.iter().any(Volume::is_shared);
+        unless(is_shared && self.max_loss < Some(LOSS_BY_LATE_FENCE), Obstacle::LimitTooLowForSharing)?;
         unless(self.has_unfenced_pod, Obstacle::UnfencedPod)?;
         unless(self.is_needed_for_quorum, Obstacle::NoQuorum)
     }
@@ -195,7 +195,7 @@ impl Situation {
         if let Some(verdict) = verdict.filter(|verdict| verdict.max_loss == self.max_loss) {
             verdict.outcome.clone().map_err(Obstacle::Reported)?;
         }
-        unless(self.is_in_use && !self.can_stop_pods(), Obstacle::InUse)
+        unless(!self.can_stop_pods(), Obstacle::InUse)
     }
 
     /// Fails if a failover with this limit must neither begin nor go on. It has none if a person has asked for it.
@@ -237,7 +237,7 @@ fn advance(leader: &Volume, failover: &Failover, situation: &Situation) -> Step 
     }
     let reach = |stage| Step::Mark(0, Failover { stage, unused_for: situation.unused_for, ..failover.clone() });
     if failover.stage == Stage::Marked {
-        return match (situation.is_in_use, situation.is_fresh) {
+        return match (situation.has_pods(), situation.is_fresh) {
             (true, _) if situation.can_stop_pods() => Step::StopPods,
             (true, _) => Step::Nothing,
             (false, false) => Step::ReadFresh,

@@ -1,13 +1,14 @@
 //! The state of a local volume, and all decisions about it as pure functions. Internal: nothing here is promised to other programs.
 //!
-//! [`Volume`] is what a PersistentVolume says, and [`State::allows`] is the table of what may begin. [`image`], [`moves`] and
-//! [`standby`] have the stored forms and their protocols. [`mover`] and [`failover`] decide for the controllers, and [`primary`] and
+//! [`Volume`] is what a PersistentVolume says, and [`State::allows`] is the table of what may begin. [`image`], [`moves`],
+//! [`sharing`] and [`standby`] have the stored forms and their protocols. [`mover`] and [`failover`] decide for the controllers, and [`primary`] and
 //! [`replica`] for the agents. docs/internals/volumes.md is the overview.
 
 #![doc(hidden)]
 #![forbid(unsafe_code)]
 
 pub mod failover;
+mod health;
 pub mod image;
 pub mod mount_options;
 pub mod mover;
@@ -15,6 +16,7 @@ pub mod moves;
 pub mod primary;
 mod reader;
 pub mod replica;
+pub mod sharing;
 pub mod standby;
 mod summary;
 mod table;

@@ -27,7 +27,7 @@ pub struct Situation {
     pub is_target_open: bool,
     /// The pods that use the volume, and have neither ended nor been deleted.
     pub pods: Vec<Pod>,
-    /// The other local volumes of those pods.
+    /// The other local volumes of those pods. A shared volume is tied to none.
     pub siblings: Vec<Volume>,
 }
 
@@ -72,11 +72,16 @@ impl Situation {
             Step::Wait
         } else if current.stopping_since.is_none() {
             Step::Stop(Move { stopping_since: Some(now), ..current.clone() })
-        } else if state.request.as_deref() == Some(FOR_DRAIN) {
+        } else if state.request.as_deref() == Some(FOR_DRAIN) && !self.volume.is_shared() {
             Step::Wait
         } else {
-            Step::Evict(self.pods_where(|pod| pod.node == self.volume.node))
+            Step::Evict(self.pods_where(|pod| self.reaches_source(pod)))
         }
+    }
+
+    /// Returns true if the pod gets the volume from its present node.
+    fn reaches_source(&self, pod: &Pod) -> bool {
+        pod.node == self.volume.node || (self.volume.is_shared() && !pod.node.is_empty())
     }
 
     /// Returns why the move must be given up, if it must.
@@ -119,14 +124,14 @@ impl Situation {
         if !self.is_unused() && self.pods.iter().any(is_overdue) {
             return Some("its pods are not all evicted at once, which a PodDisruptionBudget may forbid".to_owned());
         }
-        let late = self.pods.iter().find(|pod| pod.node == self.volume.node && is_created_after(pod, since))?;
+        let late = self.pods.iter().find(|pod| self.reaches_source(pod) && is_created_after(pod, since))?;
         Some(format!("the pod {} was put on its node without Keelson's scheduler", late.name))
     }
 
     /// Mends what a move can leave: pods on the old node, and a pod whose volumes are on two nodes.
     fn after_arrival(&self) -> Step {
         let Volume { node, moves: state, .. } = &self.volume;
-        let Some(arrival) = &state.arrival else { return Step::Nothing };
+        let Some(arrival) = state.arrival.as_ref().filter(|_| !self.volume.is_shared()) else { return Step::Nothing };
         // A later pod names the old node itself, and so would each of its successors.
         let stranded = self.pods_where(|pod| {
             !["", node].contains(&pod.node.as_str()) && pod.has_controller && !is_created_after(pod, arrival.at)
@@ -222,6 +227,21 @@ mod tests {
         assert!(matches!(step(ready.clone(), "a", Some(("a", ready))), Step::Stop(_)));
         assert_eq!(step(moving("b", Some(200), Stage::Ready), "a", None), Step::Evict(vec![0]));
         assert_eq!(step(moving(FOR_DRAIN, Some(200), Stage::Ready), "a", None), Step::Wait);
+    }
+
+    #[test]
+    fn a_shared_volume_stops_its_pods_on_all_nodes_and_strands_none() {
+        let step = |state, pod_node| {
+            let mut shared = situation(state, pod_node, None);
+            shared.volume.sharing = Some(Default::default());
+            shared.next_step(200)
+        };
+        for request in ["b", FOR_DRAIN] {
+            assert_eq!(step(moving(request, Some(200), Stage::Ready), "c"), Step::Evict(vec![0]));
+            assert_eq!(step(moving(request, Some(200), Stage::Ready), ""), Step::Evict(vec![]));
+        }
+        let arrived = State { arrival: Some(Arrival { generation: 1, at: 200 }), ..State::default() };
+        assert_eq!(step(arrived, "c"), Step::Nothing);
     }
 
     #[test]

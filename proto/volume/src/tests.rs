@@ -169,6 +169,31 @@ fn a_group_is_protected_only_if_its_failover_would_work() {
     assert_eq!(check(|it| it.group[1].report = None), Some(Obstacle::NoCopy));
     assert_eq!(check(|it| it.has_unfenced_pod = true), Some(Obstacle::UnfencedPod));
     assert_eq!(check(|it| it.is_needed_for_quorum = true), Some(Obstacle::NoQuorum));
+    assert_eq!(check(|it| it.group[0].sharing = Some(Default::default())), Some(Obstacle::LimitTooLowForSharing));
+}
+
+#[test]
+fn a_shared_volume_fails_over_only_when_its_pods_on_other_nodes_have_ended() {
+    let mut situation = Situation { primary: Health::Silent, is_fresh: true, ..World::new().situation };
+    situation.clients = vec![Health::Healthy, Health::Silent];
+    assert_eq!(next_step(&situation.group[0], &situation), Step::Explain(Obstacle::InUse));
+
+    situation.clients.pop();
+    let Step::Mark(0, failover) = next_step(&situation.group[0], &situation) else { panic!("it does not begin") };
+    situation.group.iter_mut().for_each(|member| member.failover = Some(failover.clone()));
+    assert_eq!(next_step(&situation.group[0], &situation), Step::StopPods);
+
+    situation.clients.clear();
+    let step = next_step(&situation.group[0], &situation);
+    assert!(matches!(step, Step::Mark(0, Failover { stage: Stage::Stopped, .. })), "{step:?}");
+}
+
+#[test]
+fn a_damaged_list_of_clients_admits_nobody_and_leaves_the_volume_shared() {
+    let volume = |text: &str| Volume::of_value(&json!({"metadata": {"annotations": {sharing::CLIENTS: text}}}));
+    assert_eq!(volume(r#"["a"]"#).sharing.map(|sharing| sharing.clients.len()), Some(1));
+    assert_eq!(volume("a").sharing, Some(Default::default()));
+    assert_eq!(volume("a").hold(), Some(State::Unreadable(sharing::CLIENTS)));
 }
 
 #[test]

@@ -9,6 +9,7 @@ use serde_json::Value;
 use crate::image::{self, Action, Fault, Outcome};
 use crate::moves;
 use crate::reader::{Annotations, Reader};
+use crate::sharing::Sharing;
 use crate::standby::{
     ABANDONED, Abandoned, FAILOVER, Failover, Freshness, MAX_MEMBERS, PAIR, Pair, REPORT, Report, SUPERSEDED, Stage,
     Superseded, UNPLACED,
@@ -23,6 +24,7 @@ pub struct Volume {
     pub node: String,
     pub moves: moves::State,
     pub image: image::State,
+    pub sharing: Option<Sharing>,
     pub is_restoring: bool,
     pub pair: Option<Pair>,
     /// The value of [`UNPLACED`].
@@ -47,6 +49,7 @@ impl Volume {
         Volume {
             moves: moves::State::read(&mut reader),
             image: image::State::read(&mut reader),
+            sharing: Sharing::read(&mut reader),
             is_restoring: reader.text(RESTORING).is_some(),
             pair: reader.valid(PAIR, is_valid),
             unplaced: reader.text(UNPLACED),
@@ -148,6 +151,10 @@ impl Volume {
         self.generation().max(self.abandoned.as_ref().map_or(0, |abandoned| abandoned.generation))
     }
 
+    pub fn is_shared(&self) -> bool {
+        self.sharing.is_some()
+    }
+
     pub fn standby(&self) -> Option<&str> {
         self.pair.as_ref().map(|pair| pair.node.as_str())
     }
@@ -171,6 +178,9 @@ impl Volume {
         if let Some(pair) = after.pair.as_mut().filter(|pair| pair.node == to) {
             pair.node.clone_from(&self.node);
             (after.report, after.unplaced) = (None, None);
+        }
+        if let Some(sharing) = &mut after.sharing {
+            sharing.server = None;
         }
         if after.failover.take().is_some() {
             after.superseded = Some(Superseded { node: self.node.clone(), generation: arrival.generation });

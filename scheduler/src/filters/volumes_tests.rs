@@ -72,6 +72,21 @@ fn claims_are_found_before_nodes_are_looked_at() {
 }
 
 #[test]
+fn a_new_claim_for_many_nodes_prefers_a_node_with_nfs_to_an_emptier_one() {
+    let mut cluster = cluster(&["plain"]);
+    cluster.set_node(node("nfs", "1", json!({keelson_volume::sharing::CAPABLE: "true"}), json!({})));
+    class(&mut cluster, "late", directories::PROVISIONER, "WaitForFirstConsumer", Value::Null);
+    claim(&mut cluster, "once", json!({}));
+    claim(&mut cluster, "many", json!({"spec": {"accessModes": ["ReadWriteMany"]}}));
+    for (claim, expected) in [("once", "plain"), ("many", "nfs")] {
+        let containers = json!([{"name": "c", "resources": {"requests": {"cpu": "900m"}}}]);
+        let volumes = json!([{"name": "v", "persistentVolumeClaim": {"claimName": claim}}]);
+        let pod = pod("p", json!({"containers": containers, "volumes": volumes}));
+        assert_eq!(crate::decide::decide(&cluster, &pod, 0, |_| 0).ok().as_deref(), Some(expected));
+    }
+}
+
+#[test]
 fn a_bound_volume_decides_where() {
     let mut cluster = cluster(&["a", "b"]);
     let bound = |volume: &str| json!({"metadata": {"annotations": {BOUND: "yes"}}, "spec": {"volumeName": volume}});

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use keelson_client::events::EventRecorder;
-use keelson_client::local_volumes::annotation_patch;
+use keelson_client::local_volumes::{annotation_patch, can_share, wants_sharing};
 use keelson_client::storage::{class_of_claim, volume_name, waits_for_consumer};
 use keelson_client::{Cached as _, Client, Patch, reference};
 use keelson_objects::storage::sized::SOURCE_NODE;
@@ -73,7 +73,8 @@ pub(crate) async fn run(client: &Client, caches: &Caches, profiles: &Profiles, e
     }
 }
 
-/// All claims of a namespace prefer the same node, since one pod may come to need several of them.
+/// All claims of a namespace prefer the same node, since one pod may come to need several of them. A claim for many nodes
+/// prefers one with NFS.
 fn choose(claim: &PersistentVolumeClaim, cluster: &ClusterState) -> Option<String> {
     let (any_pod, bytes) = (PodInfo::new(Arc::default()), cluster.storage.requested_image_bytes(claim));
     let prepared = filters::prepare(cluster, &any_pod);
@@ -85,7 +86,8 @@ fn choose(claim: &PersistentVolumeClaim, cluster: &ClusterState) -> Option<Strin
             && filters::evaluate(cluster, &prepared, &any_pod, node).is_ok()
     };
     let rank = |node: &&NodeInfo| {
-        BuildHasherDefault::<DefaultHasher>::new().hash_one((&claim.metadata.namespace, node.name()))
+        let shares = wants_sharing(claim) && node.node.as_deref().is_some_and(can_share);
+        (shares, BuildHasherDefault::<DefaultHasher>::new().hash_one((&claim.metadata.namespace, node.name())))
     };
     cluster.nodes().filter(fits).max_by_key(rank).map(|node| node.name().to_owned())
 }

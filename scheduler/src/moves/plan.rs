@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use keelson_client::ObjectKey;
-use keelson_client::local_volumes::{node_of, state_of};
+use keelson_client::local_volumes::{can_share, is_shared, node_of, state_of};
 use keelson_client::storage::{claim_of, volume_name};
 use keelson_volume::Activity;
 use keelson_volume::moves::{CAPABLE, FOR_DRAIN, State, TO_STANDBY};
@@ -32,8 +32,17 @@ pub struct Group {
     pub unpullable: Vec<String>,
 }
 
-/// Returns the volumes that are bound to the pod's claims, each with whether it is a generic ephemeral one.
+/// Returns the volumes that tie the pod to a node, each with whether it is a generic ephemeral one. A shared volume does not, so it
+/// moves alone.
 fn volumes_of<'a>(
+    pod: &'a PodInfo,
+    cluster: &'a ClusterState,
+) -> impl Iterator<Item = (&'a Arc<PersistentVolume>, bool)> {
+    bound_volumes(pod, cluster).filter(|(volume, is_ephemeral)| *is_ephemeral || !is_shared(volume))
+}
+
+/// Returns the volumes that are bound to the pod's claims, each with whether it is a generic ephemeral one.
+fn bound_volumes<'a>(
     pod: &'a PodInfo,
     cluster: &'a ClusterState,
 ) -> impl Iterator<Item = (&'a Arc<PersistentVolume>, bool)> {
@@ -119,6 +128,7 @@ impl Group {
         self.detach(cluster);
         let pods = self.lasting_pods();
         let lack = self.missing_image(cluster, &pair.node).map(|image| format!("lacks the image {image:.300}"));
+        let lack = lack.or_else(|| self.objection_to_serving(cluster, &pair.node));
         if let Some(why) = objection_after_preemption(cluster, &pods, &pair.node).or(lack) {
             return Err(format!("its standby's node {} {why}", pair.node));
         }
@@ -130,10 +140,22 @@ impl Group {
 
     /// Nobody has asked for this very move, so it must cost no pod.
     fn check_handover(&self, cluster: &mut ClusterState) -> Result<String, String> {
-        match self.lasting_pods().iter().find(|pod| self.is_in_use && pod.controller().is_none()) {
+        let mut stopped = if self.is_in_use { self.lasting_pods() } else { Vec::new() };
+        if is_shared(&self.volumes[0]) {
+            let is_client = |pod: &&Arc<PodInfo>| bound_volumes(pod, cluster).any(|(used, _)| self.has(used));
+            stopped.extend(cluster.nodes().flat_map(|node| node.pods.values()).filter(is_client).cloned());
+        }
+        match stopped.iter().find(|pod| pod.controller().is_none()) {
             Some(pod) => Err(format!("no controller would replace pod {}", pod.key)),
             None => self.check_standby(cluster),
         }
+    }
+
+    /// Returns why the node cannot take a shared volume of the group, as words that follow its name.
+    fn objection_to_serving(&self, cluster: &ClusterState, name: &str) -> Option<String> {
+        let node = cluster.node(name)?.node.as_deref()?;
+        let is_unfit = self.volumes.iter().any(|volume| is_shared(volume)) && !can_share(node);
+        is_unfit.then(|| "cannot serve NFS".to_owned())
     }
 
     /// Returns true if all of the group's pods wait, and its own node cannot run them. It changes `cluster` on the way.
@@ -196,7 +218,8 @@ impl Group {
         ranked.sort_by_key(|(score, node)| (Some(node) != standby.as_ref(), -score));
         let mut objections = Vec::new();
         for (_, node) in ranked {
-            match objection(cluster, pods, needed_room, &node, capability) {
+            match objection(cluster, pods, needed_room, &node, capability).or(self.objection_to_serving(cluster, &node))
+            {
                 None => return Ok(node),
                 Some(why) if objections.len() < MAX_NAMED_NODES => objections.push(format!("{node} {why}")),
                 Some(_) => {}
@@ -312,7 +335,7 @@ mod tests {
     use keelson_client::local_volumes::affinity;
     use keelson_objects::storage::{PROVISIONED_BY, directories, sized};
     use keelson_volume::moves::{MOVE, REQUEST};
-    use keelson_volume::{image, standby};
+    use keelson_volume::{image, sharing, standby};
     use serde_json::{Value, json};
 
     use super::*;
@@ -383,6 +406,20 @@ mod tests {
         ] {
             assert_eq!(choose(to(node), &[&["x"], &["x"]]).1, Err(why.to_owned()));
         }
+    }
+
+    #[test]
+    fn a_shared_volume_moves_alone_and_only_to_a_node_with_nfs() {
+        let shared = json!({REQUEST: "c", sharing::CLIENTS: "[]"});
+        assert_eq!(choose(json!({"x": {REQUEST: "c"}, "y": shared}), &[&["x", "y"]]).0, 1);
+
+        let (group, mut cluster) = group(json!({"x": shared}), &[&["x", "y"]]);
+        assert_eq!(group.volumes.len(), 1);
+        assert_eq!(group.choose_target(&mut cluster), Err("c cannot serve NFS".to_owned()));
+        let mut node = Node::clone(cluster.node("c").and_then(|node| node.node.as_deref()).expect("a node"));
+        node.metadata.labels = typed(json!({sharing::CAPABLE: "true"}));
+        cluster.set_node(Arc::new(node));
+        assert_eq!(group.choose_target(&mut cluster), Ok("c".to_owned()));
     }
 
     #[test]

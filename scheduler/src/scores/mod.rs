@@ -6,6 +6,7 @@ mod image_locality;
 mod node_affinity;
 mod pod_affinity;
 mod resources;
+mod sharing;
 mod spread;
 mod taints;
 
@@ -19,6 +20,8 @@ use crate::profile::Profile;
 pub const MAX: i64 = 100;
 /// Upstream's weight of DynamicResources.
 const DEVICES_WEIGHT: i64 = 2;
+/// It outweighs all other plugins together, at their usual weights.
+const SHARING_WEIGHT: i64 = 100;
 
 /// Returns each node's total score, the weighted sum over all plugins, in the order of `nodes`.
 pub fn score(cluster: &ClusterState, pod: &PodInfo, nodes: &[&NodeInfo]) -> Vec<i64> {
@@ -57,6 +60,9 @@ pub fn score(cluster: &ClusterState, pod: &PodInfo, nodes: &[&NodeInfo]) -> Vec<
     }
     if let Some(demand) = Demand::of(cluster, pod).ok().flatten().filter(Demand::has_alternatives) {
         add(DEVICES_WEIGHT, share_of_highest(each(&|node| demand.score(cluster, node)), false));
+    }
+    if sharing::applies(cluster, pod) {
+        add(SHARING_WEIGHT, each(&sharing::score));
     }
     sums
 }

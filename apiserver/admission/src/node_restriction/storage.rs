@@ -1,18 +1,18 @@
 //! What an agent may write about storage: how far a claim's expansion has come, and that a volume's directory is there, is gone,
-//! must make room, or how far its move has come. It also reports on its images, their snapshots, and its standby copies,
+//! must make room, or how far its move has come. It also reports on its images, their snapshots, its NFS servers and its standby copies,
 //! and may hand a volume over to its standby.
 
 use keelson_objects::meta;
 use keelson_objects::storage::directories;
 use keelson_objects::storage::kept::KEEP_DELETED;
 use keelson_objects::storage::snapshots::{self, GIVEN_UP, SCHEDULED};
-use keelson_volume::{image, moves};
+use keelson_volume::{image, moves, sharing};
 use serde_json::{Value, json};
 
 use crate::fields::{Fields, same};
 use crate::validation::meta::unchanged;
 
-const REPORTS: [&str; 2] = [moves::REPORT, image::REPORT];
+const REPORTS: [&str; 3] = [moves::REPORT, image::REPORT, sharing::SERVER];
 const OF_EXPANSION: [&str; 4] = ["allocatedResourceStatuses", "allocatedResources", "capacity", "conditions"];
 
 /// All but finalizers and status.
@@ -149,11 +149,15 @@ mod tests {
     }
 
     #[test]
-    fn an_agent_reports_on_its_own_images_and_asks_for_nothing() {
+    fn an_agent_reports_on_its_own_images_and_servers_and_asks_for_nothing() {
         let old = json!({"metadata": {"labels": {directories::NODE: "a"}}});
-        for key in image::ANNOTATIONS {
+        for key in image::ANNOTATIONS.into_iter().chain([sharing::CLIENTS, sharing::SERVER]) {
             let volume = patched(&old, &json!({"metadata": {"annotations": {key: "{}"}}}));
-            assert_eq!(check_volume(&volume, &old, "a").is_ok(), key == image::REPORT, "{key}");
+            assert_eq!(
+                check_volume(&volume, &old, "a").is_ok(),
+                [image::REPORT, sharing::SERVER].contains(&key),
+                "{key}"
+            );
             assert!(check_volume(&volume, &old, "b").is_err(), "{key}");
         }
     }

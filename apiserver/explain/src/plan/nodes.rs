@@ -235,7 +235,12 @@ pub fn report_losses(world: &mut World, node: &Value) {
         if super::standbys::report_loss(world, &volume, name) {
             continue;
         }
-        let [term] = volume.at(&["spec", "nodeAffinity", "required"]).items("nodeSelectorTerms") else { continue };
+        let is_shared = meta::annotation(&volume, keelson_volume::sharing::CLIENTS).is_some();
+        let term = match volume.at(&["spec", "nodeAffinity", "required"]).items("nodeSelectorTerms") {
+            [term] => term,
+            [own, _] if is_shared => own,
+            _ => continue,
+        };
         let mut requirements = term.items("matchExpressions").iter().chain(term.items("matchFields"));
         if requirements
             .any(|it| it.text("operator") == "In" && [json!([name]), json!([host])].contains(it.sub("values")))

@@ -31,8 +31,12 @@ pub fn report_loss(world: &mut World, volume: &Value, node: &str) -> bool {
             let standby = summary.node.as_deref().and_then(find_node).unwrap_or_default();
             let (key, mut switched) = ("kubernetes.io/hostname", volume.clone());
             let host = meta::label(&standby, key).or(summary.node.as_deref());
-            let term = json!({"matchExpressions": [{"key": key, "operator": "In", "values": [host]}]});
-            switched.object("spec").put("nodeAffinity", json!({"required": {"nodeSelectorTerms": [term]}}));
+            let terms =
+                switched.object("spec").object("nodeAffinity").object("required").items_mut("nodeSelectorTerms");
+            // A shared volume has a further term, which stays.
+            if let Some(own) = terms.first_mut() {
+                *own = json!({"matchExpressions": [{"key": key, "operator": "In", "values": [host]}]});
+            }
             world.put(switched);
             format!("by itself if that loses at most {limit:?}")
         }

@@ -4,8 +4,8 @@ use keelson_objects::fencing::FENCE;
 use keelson_objects::quantity::Quantity;
 use keelson_objects::storage::damage::{DATA_LOST, DATA_PRESENT};
 use keelson_objects::storage::{PROVISIONED_BY, PROVISIONER, SELECTED_NODE, directories, sized};
-use keelson_volume::Summary;
 use keelson_volume::standby::{Freshness, MAX_DATA_LOSS, REQUEST, max_data_loss};
+use keelson_volume::{Summary, sharing};
 
 use super::prelude::*;
 use super::{nodes, snapshots};
@@ -61,6 +61,11 @@ fn bound(inquiry: &Inquiry, claim: &Claim) -> Finding {
         Finding::new("is bound", problem).and(limit.clone().err().map(|why| InvalidStandby(why).of(claim)));
     finding.problems.extend(lost_node(inquiry, name));
     finding.problems.extend(finding.problems.is_empty().then(|| snapshots::of_schedule(inquiry, claim)).flatten());
+    if let Some(server) = server_of(inquiry, claim) {
+        finding.state += &format!(" and shared from {}", server.name);
+    } else if sharing::is_requested(claim.spec.access_modes.iter().map(String::as_str)) {
+        finding.problems.extend(node_of(inquiry, name).map(|node| NotShared(node.to_ref()).of(claim)));
+    }
     if let Some((volume, summary)) = standby(inquiry, claim) {
         finding.state += &format!(", with its standby on {summary}");
         if finding.problems.is_empty() && !summary.is_current {
@@ -128,6 +133,12 @@ fn is_retained(volume: &PersistentVolume) -> bool {
 /// Returns the node on whose disk a built-in provisioner has made the volume.
 pub fn node_of(inquiry: &Inquiry, volume: &str) -> Option<Node> {
     inquiry.find("", inquiry.find::<PersistentVolume>("", volume)?.labels.get(directories::NODE)?)
+}
+
+/// Returns the node that serves the claim's volume, if that is shared.
+pub fn server_of(inquiry: &Inquiry, claim: &Claim) -> Option<Node> {
+    inquiry.find::<PersistentVolume>("", &claim.spec.volume_name)?.annotation(sharing::CLIENTS)?;
+    node_of(inquiry, &claim.spec.volume_name)
 }
 
 fn lost_node(inquiry: &Inquiry, volume: &str) -> Option<Problem> {

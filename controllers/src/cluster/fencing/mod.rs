@@ -150,7 +150,10 @@ impl Controller {
             .filter_map(|(namespace, name)| self.claims.get(namespace, name));
         claims.any(|claim| {
             let volume = bound_volume(&self.volumes, &claim).map(|volume| state_of(&volume)).unwrap_or_default();
-            volume.pair.is_some() && !follows_late_fence(&volume, max_data_loss(&claim).ok().flatten())
+            let is_served_elsewhere = volume.is_shared() && volume.node != pods::node_name(pod);
+            volume.pair.is_some()
+                && !is_served_elsewhere
+                && !follows_late_fence(&volume, max_data_loss(&claim).ok().flatten())
         })
     }
 

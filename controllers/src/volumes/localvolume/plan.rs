@@ -5,7 +5,7 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use keelson_client::local_volumes::{affinity, path_on};
+use keelson_client::local_volumes::{affinity_on, can_share, path_on, wants_sharing};
 use keelson_client::reference;
 use keelson_client::storage::request;
 use keelson_objects::quantity::Quantity;
@@ -13,6 +13,7 @@ use keelson_objects::storage::directories::{CONFIRMS, CREATE, FINALIZER, NODE, P
 use keelson_objects::storage::sized::{self, FILE_SYSTEM, Mode, Room, Shape};
 use keelson_objects::storage::{PROVISIONED_BY, SELECTED_NODE};
 use keelson_volume::image::SOURCE;
+use keelson_volume::sharing;
 
 use crate::objects::meta;
 use crate::objects::storage::quantity;
@@ -103,11 +104,18 @@ pub fn volume(
     let name = name(claim);
     // An agent of an earlier release would leave it at `true`, and its successor would then replace lost data by nothing.
     let create = meta::annotation(&node.metadata, CONFIRMS).map(|_| (CREATE.to_owned(), "true".to_owned()));
+    let is_shared = wants_sharing(claim) && mode != Some(Mode::Block) && can_share(&node);
+    let clients = is_shared.then(|| (sharing::CLIENTS.to_owned(), "[]".to_owned()));
     Ok(PersistentVolume {
         metadata: ObjectMeta {
             labels: Some([(NODE.to_owned(), chosen.to_owned())].into()),
             annotations: Some(
-                [(PROVISIONED_BY.to_owned(), PROVISIONER.to_owned())].into_iter().chain(create).chain(source).collect(),
+                [(PROVISIONED_BY.to_owned(), PROVISIONER.to_owned())]
+                    .into_iter()
+                    .chain(create)
+                    .chain(source)
+                    .chain(clients)
+                    .collect(),
             ),
             finalizers: (policy == "Delete").then(|| vec![FINALIZER.to_owned()]),
             name: Some(name.clone()),
@@ -122,7 +130,7 @@ pub fn volume(
                 path,
             }),
             mount_options: class.mount_options.clone(),
-            node_affinity: Some(affinity(&node)),
+            node_affinity: Some(affinity_on(&node, is_shared)),
             persistent_volume_reclaim_policy: Some(policy),
             storage_class_name: class.metadata.name.clone(),
             volume_attributes_class_name: request.volume_attributes_class_name,
@@ -202,6 +210,29 @@ mod tests {
         let selecting = json!({"selector": {"matchLabels": {"data": "old"}}});
         for (spec, chosen) in [(json!({"volumeMode": "Block"}), Some("a")), (selecting, Some("a"))] {
             assert!(matches!(provisioned(spec, chosen), Err(Rejection::Never(_))));
+        }
+    }
+
+    #[test]
+    fn a_file_system_for_many_nodes_is_shared_if_its_node_has_nfs() {
+        let class = object(json!({"metadata": {"name": "sized"}, "provisioner": sized::PROVISIONER}));
+        for (access, mode, label, expected) in [
+            ("ReadWriteMany", Mode::Filesystem, Some("true"), true),
+            ("ReadOnlyMany", Mode::Filesystem, Some("true"), true),
+            ("ReadWriteOnce", Mode::Filesystem, Some("true"), false),
+            ("ReadWriteMany", Mode::Block, Some("true"), false),
+            ("ReadWriteMany", Mode::Filesystem, Some("false"), false),
+            ("ReadWriteMany", Mode::Filesystem, None, false),
+        ] {
+            let claim = object(json!({"metadata": {"annotations": {SELECTED_NODE: "a"}},
+                "spec": {"accessModes": [access], "volumeMode": mode}}));
+            let node: Node =
+                object(json!({"metadata": {"name": "a", "labels": label.map(|it| json!({sharing::CAPABLE: it})),
+                "annotations": {FOLDER: "/data", sized::ROOM: json!(Room::Bytes(0)).to_string()}}}));
+            let made = volume(&claim, &class, None, |_| Some(Arc::new(node))).expect("a volume");
+            let of_other_node = |key: &str| (key == sharing::CAPABLE).then_some("true");
+            assert_eq!(keelson_client::local_volumes::is_shared(&made), expected, "{access} {mode:?} {label:?}");
+            assert_eq!(keelson_client::storage::is_reachable(&made, of_other_node), expected);
         }
     }
 

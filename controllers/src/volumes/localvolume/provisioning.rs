@@ -5,14 +5,14 @@ use std::time::Duration;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::StorageClass;
-use keelson_client::local_volumes::{image_mode, state_of};
+use keelson_client::local_volumes::{image_mode, is_shared, node_of, state_of, wants_sharing};
 use keelson_client::reference;
 use keelson_client::storage::class_of_claim;
 use keelson_formats::durations;
 use keelson_objects::storage::kept::{self, KEEP_DELETED, OWNER};
 use keelson_objects::storage::sized::{self, SOURCE_NODE};
 use keelson_objects::storage::{PROVISIONER as ASKED, SELECTED_NODE, directories};
-use keelson_volume::{Activity, mount_options};
+use keelson_volume::{Activity, mount_options, sharing};
 use serde_json::json;
 
 use super::plan::{self, Rejection};
@@ -30,6 +30,19 @@ const MAX_POLL: Duration = Duration::from_secs(10);
 
 fn failure(class: &StorageClass, why: &str) -> String {
     format!("failed to provision volume with StorageClass {:?}: {why}", meta::name(&class.metadata))
+}
+
+fn why_not_shared(volume: &PersistentVolume) -> String {
+    let why = match image_mode(volume) {
+        Some(sized::Mode::Block) => "a block device cannot be shared".to_owned(),
+        _ => format!(
+            "that node lacks the label {}=true. It gets it if it has Linux 5.13 or later with the modules nfsd and nfsv4, and \
+             Keelson's own pod network",
+            sharing::CAPABLE
+        ),
+    };
+    let node = node_of(volume).unwrap_or_default();
+    format!("Despite ReadWriteMany or ReadOnlyMany, only pods on {node} can use this volume: {why}")
 }
 
 impl Provisioner {
@@ -146,6 +159,9 @@ impl Provisioner {
             Ok(volume) => {
                 let message = format!("Successfully provisioned volume {}", meta::name(&volume.metadata));
                 self.events.normal(&about, "ProvisioningSucceeded", message);
+                if wants_sharing(claim) && !is_shared(&volume) {
+                    self.events.warning(&about, "VolumeNotShared", why_not_shared(&volume));
+                }
                 let (_, ignored) =
                     mount_options::parse(class.mount_options.as_deref().unwrap_or_default(), image_mode(&volume));
                 if !ignored.is_empty() {

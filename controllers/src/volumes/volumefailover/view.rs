@@ -1,6 +1,6 @@
 //! Reads a volume's [`Situation`] from the caches, and the parts that must not be stale from the API server.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -34,14 +34,16 @@ pub struct View {
     pub volume: Volume,
     /// The objects of the situation's group.
     pub members: Vec<Arc<PersistentVolume>>,
-    /// The pods that have a member on the primary.
+    /// The pods that have a member on the primary, or a shared member anywhere.
     pub users: Vec<Arc<Pod>>,
     pub situation: Situation,
 }
 
-/// A pod that is being deleted counts, since only its node can say that it has stopped.
-fn may_write_on(pod: &Pod, node: &str) -> bool {
-    pods::node_name(pod) == node && !pods::is_finished(pod)
+/// Returns true if the pod may write to the primary's copy of a volume that it uses. A pod that is being deleted counts, since only its
+/// node can say that it has stopped.
+fn may_write(pod: &Pod, volume: &Volume) -> bool {
+    let node = pods::node_name(pod);
+    (node == volume.node || (volume.is_shared() && !node.is_empty())) && !pods::is_finished(pod)
 }
 
 impl Caches {
@@ -60,8 +62,10 @@ impl Caches {
         let members = Vec::from_iter(volume.members().iter().filter_map(|it| store.get("", it).cloned()));
         let claims = members.iter().filter_map(|member| claim_key(member));
         let mut users = Vec::from_iter(claims.flat_map(|claim| self.pods.by_index(CLAIM, &claim)));
-        users.retain(|pod| may_write_on(pod, &volume.node));
+        users.retain(|pod| may_write(pod, &volume));
         let started = || users.iter().filter(|pod| self.may_have_run(pod));
+        let is_on_primary = |pod: &Pod| pods::node_name(pod) == volume.node;
+        let remote = users.iter().filter(|pod| !is_on_primary(pod));
         let primary = self.nodes.get("", &volume.node);
         let limits = members.iter().map(|member| max_data_loss(&*self.claim(member)?).ok()?);
         let standby = volume.standby().and_then(|node| self.nodes.get("", node));
@@ -69,8 +73,9 @@ impl Caches {
             group: members.iter().map(|member| state_of(member)).collect(),
             primary: health(primary.as_deref()),
             standby: health(standby.as_deref()),
-            is_in_use: !users.is_empty(),
-            has_unfenced_pod: started().any(|pod| pods::lease_binding(pod).lease().is_none()),
+            is_in_use: users.iter().any(|pod| is_on_primary(pod)),
+            clients: remote.map(|pod| health(self.nodes.get("", pods::node_name(pod)).as_deref())).collect(),
+            has_unfenced_pod: started().any(|pod| is_on_primary(pod) && pods::lease_binding(pod).lease().is_none()),
             unused_for: self.unused_for(&volume.name, volume.is_leader() && started().next().is_none()),
             is_needed_for_quorum: primary
                 .is_some_and(|node| meta::annotation(&node.metadata, NEEDED_FOR_QUORUM).is_some()),
@@ -114,9 +119,18 @@ impl Caches {
 impl View {
     pub async fn refresh(&mut self, client: &Client) -> Result<(), Error> {
         let (node, claims) = (&self.volume.node, Vec::from_iter(self.members.iter().filter_map(|it| claim_key(it))));
-        let bound = client.all::<Pod>().list(&ListOptions::fields(format!("spec.nodeName={node}"))).await?.items;
-        let mut used = bound.iter().filter(|pod| may_write_on(pod, node)).flat_map(claims_of_pod);
-        self.situation.is_in_use = used.any(|claim| claims.contains(&claim));
+        let selector = match claim_of(&self.object).and_then(|claim| claim.namespace.as_deref()) {
+            Some(namespace) if self.volume.is_shared() => format!("metadata.namespace={namespace}"),
+            _ => format!("spec.nodeName={node}"),
+        };
+        let mut users = client.all::<Pod>().list(&ListOptions::fields(selector)).await?.items;
+        users.retain(|pod| may_write(pod, &self.volume) && claims_of_pod(pod).iter().any(|it| claims.contains(it)));
+        let mut nodes = BTreeSet::from_iter(users.iter().map(pods::node_name));
+        self.situation.is_in_use = nodes.remove(node.as_str());
+        self.situation.clients.clear();
+        for name in nodes {
+            self.situation.clients.push(health(client.all::<Node>().find(name).await?.as_ref()));
+        }
         self.situation.primary = health(client.all::<Node>().find(node).await?.as_ref());
         self.situation.is_fresh = true;
         Ok(())

@@ -8,7 +8,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use keelson_client::events::EventRecorder;
 use keelson_client::informer::Informer;
-use keelson_client::local_volumes::{annotate, node_of, state_of};
+use keelson_client::local_volumes::{annotate, is_shared, node_of, state_of};
 use keelson_client::storage::claim_of;
 use keelson_client::workqueue::WorkQueue;
 use keelson_client::{Cached as _, Client, DeleteOptions, ObjectKey, Patch, reference};
@@ -90,7 +90,7 @@ impl Mover {
         let others = users
             .iter()
             .flat_map(|pod| self.volumes_of(pod))
-            .filter(|other| other.metadata.name != volume.metadata.name);
+            .filter(|other| other.metadata.name != volume.metadata.name && !is_shared(volume) && !is_shared(other));
         let is_cordoned = |node: Arc<Node>| node.spec.as_ref().is_some_and(|spec| spec.unschedulable == Some(true));
         let summary = state_of(volume);
         let target = summary.moves.current.as_ref().and_then(|current| self.nodes.get("", &current.to));

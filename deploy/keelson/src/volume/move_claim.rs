@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use clap::Args;
 use k8s_openapi::api::core::v1::PersistentVolume;
 use keelson_cli::{Error, Result, say};
-use keelson_client::local_volumes::{node_of, state_of};
+use keelson_client::local_volumes::{is_shared, node_of, state_of};
 use keelson_client::{Client, Patch};
 use keelson_volume::moves::{ANY_NODE, REQUEST};
 use serde_json::json;
@@ -81,7 +81,8 @@ async fn group_of(
     force: bool,
 ) -> Result<Vec<PersistentVolume>> {
     let mut volumes = volumes_on(client, node_of(volume).unwrap_or_default()).await?;
-    let local = BTreeSet::from_iter(volumes.iter().filter_map(bound_claim));
+    let is_tied = |other: &&PersistentVolume| !is_shared(volume) && !is_shared(other);
+    let local = BTreeSet::from_iter(volumes.iter().filter(is_tied).filter_map(bound_claim));
     let mut pods = unfinished_pods(client, namespace).await?;
     let mut claims = BTreeSet::from_iter(bound_claim(volume));
     while let Some(index) = pods.iter().position(|pod| claims_of(pod).iter().any(|claim| claims.contains(claim))) {

@@ -6,6 +6,7 @@ use keelson_cli::{Error, Result, output};
 
 use crate::cluster::{Cluster, Layout};
 use crate::machine::containers::{self, processes_in};
+use crate::machine::mounts;
 use crate::plan::{self, ProcessSpec};
 use crate::processes::{self, GRACE, Presence, Record, end_process, supervisor};
 use crate::{files, runtime};
@@ -26,6 +27,9 @@ pub async fn end_containers(layout: &Layout, cluster: &Cluster, facts: &plan::Fa
         futures::future::join_all(agents.map(|agent| end_pods(layout, agent, grace))).await;
     }
     for node in cluster.node_names() {
+        if let Err(error) = mounts::end_sharing(&layout.node_runtime(&node)) {
+            output::warn(format_args!("Warning: {error}"));
+        }
         containers::end_all(layout, cluster, &node, grace.min(SHORT_GRACE)).await;
     }
 }

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use keelson_cli::{Error, Result};
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
@@ -15,6 +16,7 @@ use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use crate::cluster::Layout;
 use crate::files;
 
+const NFS_UNMOUNT_TIMEOUT: Duration = Duration::from_secs(5);
 /// What an agent creates in its directory.
 const OF_THE_AGENT: [&str; 7] =
     ["pods", "plugins", "volumes", "runtime", "plugins_registry", "device-plugins", "pod-resources"];
@@ -136,6 +138,26 @@ pub fn unmount(choose: impl for<'a> Fn(&'a Table) -> Vec<&'a Mount>) -> Result<(
             }
         }
     }
+}
+
+/// Cuts a node off from the shared volumes that it has mounted, and then stops those that it serves.
+///
+/// Pods that have ended have written everything. The others wait for a server that may never respond, and only this lets them end.
+pub(crate) fn end_sharing(node_runtime: &Path) -> Result<()> {
+    let directory = node_runtime.join("nfs");
+    for client in Table::read()?.within(&directory).filter(|mount| mount.file_system == "nfs4") {
+        // From Linux 6.5 on, this fails all later requests too. A forced unmount fails only those that are under way.
+        let _ = keelson_files::overwrite(format!("/sys/fs/nfs/{}/shutdown", client.source.0), "1");
+        let (point, (done, finished)) = (client.point.clone(), std::sync::mpsc::channel());
+        // An older kernel takes the mount away at once, and then waits for the server for minutes.
+        std::thread::spawn(move || done.send(umount2(&point, MntFlags::MNT_FORCE | MntFlags::MNT_DETACH)));
+        let _ = finished.recv_timeout(NFS_UNMOUNT_TIMEOUT);
+    }
+    for server in Table::read()?.within(&directory).filter(|mount| mount.file_system == "nfsd") {
+        let threads = server.point.join("threads");
+        keelson_files::overwrite(&threads, "0\n").map_err(|error| Error::file("write", &threads, error))?;
+    }
+    Ok(())
 }
 
 /// The kernel names mounts without links.

@@ -25,6 +25,18 @@ pub fn has_volatile_overlays() -> bool {
     is_at_least((5, 10))
 }
 
+/// Returns true if the kernel can serve and mount NFS 4, and lets nftables tell its own sockets from those of pods. It loads no module.
+#[doc(hidden)]
+pub fn has_nfs() -> bool {
+    let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
+    let (loaded, release) = (read("/proc/filesystems"), read("/proc/sys/kernel/osrelease"));
+    let modules = read(&format!("/lib/modules/{}/modules.dep", release.trim()));
+    let has = |file_system: &str, module: &str| {
+        loaded.lines().any(|line| line.split('\t').nth(1) == Some(file_system)) || modules.contains(module)
+    };
+    is_at_least((5, 13)) && has_all_groups() && has("nfsd", "/nfsd.ko") && has("nfs4", "/nfsv4.ko")
+}
+
 /// Returns true if all GIDs are mapped for the agent. In a user namespace, such as a rootless container's, only some are.
 pub fn has_all_groups() -> bool {
     let map = std::fs::read_to_string("/proc/self/gid_map");

@@ -4,6 +4,8 @@
 //! gets the result of the one before) and in reverse for DEL, and keeps what it ran with in files, so that DEL and
 //! CHECK see the configuration and the result of their ADD even after a restart or an edited configuration.
 
+#[doc(hidden)]
+pub mod address_table;
 mod attachments;
 mod capabilities;
 mod config;
@@ -189,6 +191,12 @@ impl Network {
             }
         }
         Ok(Vec::new())
+    }
+
+    /// Returns the IDs of all that is attached.
+    #[doc(hidden)]
+    pub fn ids(&self) -> Result<Vec<String>, Error> {
+        Ok(self.attachments.all()?.into_iter().map(|attachment| attachment.container_id).collect())
     }
 
     /// Detaches every container that is not among `living`, and lets plugins that know GC drop what only they know of.

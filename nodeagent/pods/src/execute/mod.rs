@@ -9,6 +9,7 @@ mod image_volumes;
 mod limits;
 mod resize;
 mod sandbox;
+mod shared_volumes;
 mod traffic;
 mod turns;
 mod volumes;

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use k8s_openapi::api::core::v1::{PersistentVolume, Pod, Volume};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
-use keelson_client::local_volumes::{node_of, state_of};
+use keelson_client::local_volumes::{is_shared, node_of, state_of};
 use keelson_client::storage::claim_behind;
 use nodeagent_host::resources::quantity_value;
 use nodeagent_host::untrusted;
@@ -133,6 +133,11 @@ impl Job {
             let claim = format!("{}/{name}", spec::namespace(&self.pod));
             volumes::Error::Claim { volume: volume.name.clone(), claim, reason }
         })?;
+        if is_shared(&persistent) {
+            let name = persistent.metadata.name.clone();
+            Box::pin(self.mount_shared(volume, persistent)).await?;
+            return Ok((Source::Settled, name));
+        }
         self.check_responds(volume, claimed::path_on_node(&persistent).or_else(|| self.external_path(volume))).await?;
         self.ensure_directory(volume, &persistent).await?;
         if exclusive::applies_to(&persistent) {
@@ -198,6 +203,7 @@ impl Job {
         let unbind = move || steps.iter().try_for_each(|release| release(&directory));
         let unbound = self.warn_if_slow("FailedUnMount", super::blocking(unbind)).await?;
         unbound.map_err(|error| Failure::new(format!("cannot unmount a subPath or a local volume: {error}")))?;
+        Box::pin(self.release_shared()).await;
         let released = self.context.csi.release(spec::uid(&self.pod)).await;
         released.inspect_err(|why| self.events.pod_warning("FailedUnMount", why)).map_err(Failure::new)
     }
@@ -219,7 +225,7 @@ impl Job {
         Ok(volume)
     }
 
-    async fn fetch_volume(&self, name: &str) -> Result<PersistentVolume, String> {
+    pub(super) async fn fetch_volume(&self, name: &str) -> Result<PersistentVolume, String> {
         let api = self.context.client.all::<PersistentVolume>();
         let failed = |error| format!("failed to fetch PV {name:?} from API server: {error}");
         let Some((saved, autonomy)) = self.references.saved.as_ref().zip(self.context.autonomy.as_ref()) else {

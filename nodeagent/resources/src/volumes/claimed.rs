@@ -34,7 +34,8 @@ pub fn path_on_node(persistent: &PersistentVolume) -> Option<PathBuf> {
 }
 
 /// Returns true if the volume's `persistentVolumeClaim` or `csi` source sets `readOnly`.
-pub(super) fn is_read_only(volume: &Volume) -> bool {
+#[doc(hidden)]
+pub fn is_read_only(volume: &Volume) -> bool {
     let of_claim = volume.persistent_volume_claim.as_ref().and_then(|claim| claim.read_only);
     of_claim.or(volume.csi.as_ref().and_then(|inline| inline.read_only)) == Some(true)
 }

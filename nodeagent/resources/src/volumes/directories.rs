@@ -145,10 +145,15 @@ impl Directories {
     /// Returns the UIDs of the pods whose directories have a symlink to the volume.
     #[doc(hidden)]
     pub fn users(&self, volume: &PersistentVolume) -> std::io::Result<Vec<String>> {
-        let (path, mut users) = (self.path(volume).unwrap_or_default(), Vec::new());
+        self.users_of(&self.path(volume).unwrap_or_default())
+    }
+
+    /// The same for any path.
+    pub(super) fn users_of(&self, path: &PathBuf) -> std::io::Result<Vec<String>> {
+        let mut users = Vec::new();
         for pod in if_found(std::fs::read_dir(self.root.join("pods")))?.into_iter().flatten() {
             let pod = pod?;
-            if pod.file_type()?.is_dir() && links_of(&pod.path())?.contains(&path) {
+            if pod.file_type()?.is_dir() && links_of(&pod.path())?.contains(path) {
                 users.push(pod.file_name().to_string_lossy().into_owned());
             }
         }

@@ -25,6 +25,8 @@ pub mod provision;
 #[doc(hidden)]
 pub mod room;
 #[doc(hidden)]
+pub mod shared;
+#[doc(hidden)]
 pub mod standbys;
 pub mod sub_paths;
 mod tmpfs;

@@ -7,7 +7,7 @@ use super::{Failure, Problem, tmpfs};
 
 /// How long `mount` may run before it is killed. The NFS helper gives up on an unreachable server sooner, after two minutes
 /// (`retry` in nfs(5)), and says why.
-const MOUNT_TIMEOUT_SECONDS: &str = "180";
+const MOUNT_TIMEOUT_SECONDS: u32 = 180;
 
 /// Mounts `server:export` at `path` unless something is mounted there already. Blocks.
 pub fn ensure(path: &Path, server: &str, export: &str, read_only: bool, options: &[String]) -> Result<(), Problem> {
@@ -15,25 +15,28 @@ pub fn ensure(path: &Path, server: &str, export: &str, read_only: bool, options:
     if tmpfs::is_mount_point(path).map_err(Failure::at("stat", path))? {
         return Ok(());
     }
-    let arguments = arguments(path, server, export, read_only, options);
+    run_mount(&arguments(path, server, export, read_only, options), MOUNT_TIMEOUT_SECONDS).map_err(Problem::Refused)
+}
+
+/// Runs `mount`, and kills it after so many seconds. A thread that waited for a server in mount(2) could not be ended. Blocks.
+pub(super) fn run_mount(arguments: &[String], seconds: u32) -> Result<(), String> {
     // timeout(1) kills the helper too.
-    let output = Command::new("timeout").args(["-s", "KILL", MOUNT_TIMEOUT_SECONDS, "mount"]).args(&arguments).output();
-    let output = output.map_err(Failure::at("mount at", path))?;
+    let output = Command::new("timeout").args(["-s", "KILL", &seconds.to_string(), "mount"]).args(arguments).output();
+    let output = output.map_err(|error| format!("cannot run mount: {error}"))?;
     if output.status.success() {
         return Ok(());
     }
     let said = String::from_utf8_lossy(&output.stderr);
-    let text = format!(
+    Err(format!(
         "mount failed: {}\nMounting command: mount\nMounting arguments: {}\nOutput: {}",
         output.status,
         arguments.join(" "),
         said.trim()
-    );
-    Err(Problem::Refused(text))
+    ))
 }
 
 /// Returns the arguments of `mount` for an NFS export.
-fn arguments(path: &Path, server: &str, export: &str, read_only: bool, options: &[String]) -> Vec<String> {
+pub(super) fn arguments(path: &Path, server: &str, export: &str, read_only: bool, options: &[String]) -> Vec<String> {
     // An IPv6 address needs brackets, because it contains colons.
     let server =
         if server.contains(':') && !server.starts_with('[') { format!("[{server}]") } else { server.to_owned() };

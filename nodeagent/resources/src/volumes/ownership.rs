@@ -30,6 +30,12 @@ pub fn give_to_pod(path: &Path, pod: &Pod) -> Result<(), Failure> {
     set_tree_group(path, group, policy == Some("OnRootMismatch"))
 }
 
+/// Applies the pod's fsGroup to a shared volume, unless its root has that group. Pods on other nodes may be using its files.
+#[doc(hidden)]
+pub fn give_shared_to_pod(path: &Path, pod: &Pod) -> Result<(), Failure> {
+    super::fs_group(pod).map_or(Ok(()), |group| set_tree_group(path, group, true))
+}
+
 /// Sets the group and adds the group's permissions throughout `path`. With `root_is_enough`, does nothing if the root already
 /// has both.
 fn set_tree_group(path: &Path, group: u32, root_is_enough: bool) -> Result<(), Failure> {

@@ -57,6 +57,8 @@ pub struct Provision {
     pub missed: Notify,
     /// Notified when a volume is found to have left for another node.
     pub departed: Notify,
+    /// Notified when a pod is about to mount a shared volume.
+    pub mounting: Notify,
     pub reclaimable: Reclaimable,
     pub standbys: Standbys,
     /// The node's eviction threshold for disk space, of which incoming volumes stay clear.

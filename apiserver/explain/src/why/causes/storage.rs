@@ -42,6 +42,9 @@ causes! {
         "{volume} is Released: it is kept for a claim that was deleted, and not given to {this}", ("{}", offer(volume, claim));
     Released(claim: String) [Advisory]: "{this} is kept for a claim that was deleted", ("{}", offer(this, claim));
     ReclaimFailed(recorded: String): "{this} cannot be reclaimed: {recorded}", "remove its data yourself, and delete it";
+    NotShared(node: Ref) [Advisory]:
+        "{this} asks for pods on several nodes, but only those on {node} can use it: it is a block device, is of an earlier release, or was made on a node without NFS",
+        "copy its data into a new claim, on a node with the label keelson.dev/nfs=true";
     VolumeDataLost(volume: String): "the data of the PersistentVolume {volume} is gone: its directory is missing on its node",
         ("{}", RECOVER_VOLUME.replace("NAME", volume));
 

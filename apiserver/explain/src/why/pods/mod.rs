@@ -20,7 +20,8 @@ pub fn pod(inquiry: &Inquiry, pod: &Pod) -> Finding {
         ("Failed", _) => Finding::new("has failed", with_observed(inquiry, pod, failure(inquiry, pod))),
         (_, "") => Finding::new("waits for a node", start::unscheduled(inquiry, pod)),
         _ => {
-            let checks = [nodes::of_pod, start::lost_data, containers::problems, start::not_started];
+            let checks =
+                [start::lost_server, nodes::of_pod, start::lost_data, containers::problems, start::not_started];
             let found = checks.iter().map(|check| check(inquiry, pod)).find(|problems| !problems.is_empty());
             let mut problems = found.unwrap_or_default();
             problems.extend(nodes::blocked_traffic(inquiry, pod));

@@ -82,6 +82,20 @@ fn of_claims(inquiry: &Inquiry, pod: &Pod) -> Vec<Problem> {
         .collect()
 }
 
+/// Returns the outage of each other node that serves a shared volume to the pod, which then hangs or does not start.
+pub fn lost_server(inquiry: &Inquiry, pod: &Pod) -> Vec<Problem> {
+    let problem = |claim: Claim| {
+        let server = storage::server_of(inquiry, &claim).filter(|node| !node.is_ready())?;
+        let outage = nodes::outage(inquiry, &server)?;
+        let effect = format!("{} waits for {}, which {} serves", pod.to_ref(), claim.to_ref(), server.to_ref());
+        Some(storage::failover(inquiry, &claim).unwrap_or(outage).detail(Detail::Effect(effect)))
+    };
+    let problems = Vec::from_iter(claims(inquiry, pod).filter_map(problem));
+    // The outage of the pod's own node matters more.
+    let is_own_node_up = || inquiry.find::<Node>("", &pod.spec.node_name).is_some_and(|node| node.is_ready());
+    if problems.is_empty() || is_own_node_up() { problems } else { Vec::new() }
+}
+
 pub fn lost_data(inquiry: &Inquiry, pod: &Pod) -> Vec<Problem> {
     let problem = |claim| {
         storage::failover(inquiry, &claim).or_else(|| storage::lost_data(inquiry, &claim, &claim.spec.volume_name))

@@ -5,14 +5,14 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use keelson_cli::{Error, Result};
 use keelson_client::Patch;
 pub use keelson_client::local_volumes::node_of;
-use keelson_client::local_volumes::{affinity, image_mode, path_on};
+use keelson_client::local_volumes::{affinity_on, can_share, image_mode, is_shared, path_on};
 use keelson_client::storage::claim_behind;
 use keelson_objects::storage::backups::{LAST_BACKUP, LINEAGE, READ_BACK, RESTORING};
 use keelson_objects::storage::directories::{CREATE, NODE};
 use keelson_objects::storage::kept::UNDELETED_FROM;
 use keelson_objects::storage::sized::{OPERATION_FAILURE, ROLL_BACK_TO, SOURCE_NODE};
 use keelson_objects::storage::{BIND_COMPLETED, BOUND_BY_CONTROLLER, PROVISIONER, SELECTED_NODE};
-use keelson_volume::{image, moves};
+use keelson_volume::{image, moves, sharing};
 use serde_json::json;
 
 pub fn name(metadata: &ObjectMeta) -> &str {
@@ -45,12 +45,17 @@ pub fn placed(earlier: &PersistentVolume, node: &Node, claim: ObjectReference) -
     let stays = |key: &str| {
         ![&moves::ANNOTATIONS[..], &image::ANNOTATIONS, &keelson_volume::standby::ANNOTATIONS].concat().contains(&key)
     };
+    // On a node without NFS, the volume serves only that node's pods.
+    let stays_shared = is_shared(earlier) && can_share(node);
+    let annotations = metadata.annotations.get_or_insert_default();
+    annotations.retain(|key, _| ![sharing::CLIENTS, sharing::SERVER].contains(&key.as_str()));
+    annotations.extend(stays_shared.then(|| (sharing::CLIENTS.to_owned(), "[]".to_owned())));
     metadata.labels.get_or_insert_default().remove(keelson_volume::standby::NODE);
     metadata.annotations.get_or_insert_default().retain(|key, _| stays(key));
     metadata.labels.get_or_insert_default().insert(NODE.to_owned(), node_name.to_owned());
     metadata.annotations.get_or_insert_default().insert(CREATE.to_owned(), "false".to_owned());
     spec.local.get_or_insert_default().path = path;
-    spec.node_affinity = Some(affinity(node));
+    spec.node_affinity = Some(affinity_on(node, stays_shared));
     spec.claim_ref = Some(claim);
     Ok(PersistentVolume { metadata, spec: Some(spec), status: None })
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::StorageClass;
 use keelson_cli::{Error, Result, in_time, retry, say};
-use keelson_client::local_volumes::{shape, state_of};
+use keelson_client::local_volumes::{is_shared, shape, state_of};
 use keelson_client::storage::{claim_of, class_of_claim, volume_name};
 use keelson_client::{Client, ListOptions, Patch, reference};
 use keelson_copier::{Job, Reply, RestoreOptions, Restored, Size};
@@ -154,6 +154,11 @@ impl<'a> Target<'a> {
         record.warn_of_shortcomings(&restored.damage);
         if restored.is_new {
             say!("{title}: restored on {node}");
+        }
+        if is_shared(&record.volume) && !is_shared(volume) {
+            say!(
+                "{title}: {node} cannot serve NFS, so only its own pods can use this volume; --move names another node"
+            );
         }
         Ok(restored.is_new)
     }

@@ -22,10 +22,11 @@ use openings::Closed;
 pub use openings::{foreign_rules, has_legacy};
 
 /// What the CNI plugin, the agent and the proxy put into the network where they run; a node's namespace takes its own with it.
-const NODE_TABLES: [&str; 8] = [
+const NODE_TABLES: [&str; 9] = [
     "keelson-cni",
     "keelson-dns",
     "keelson-fenced",
+    "keelson-nfs",
     "keelson-services",
     "keelson-policies",
     "keelson-policies6",
