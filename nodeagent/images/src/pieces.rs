@@ -41,13 +41,9 @@ where
                     yield Ok(piece);
                     continue;
                 }
-                None if got >= size => return,
+                // A connection may also break between the last byte and the end of the response.
+                None | Some(Err(_)) if got >= size => return,
                 None => io::Error::from(io::ErrorKind::UnexpectedEof),
-                // All is there: what is wrong is the content.
-                Some(Err(error)) if got >= size => {
-                    yield Err(error);
-                    return;
-                }
                 Some(Err(error)) => error,
             };
             loop {
@@ -117,5 +113,8 @@ mod tests {
         let never = |_| async { Err::<Pieces, _>(io::Error::from(io::ErrorKind::ConnectionRefused)) };
         let last = resuming(TEXT.len() as u64, parts(0, 10, true), never).collect::<Vec<_>>().await.pop();
         assert!(last.is_some_and(|last| last.is_err()));
+
+        let broken_at_the_end = resuming(TEXT.len() as u64, parts(0, TEXT.len(), true), never);
+        assert!(broken_at_the_end.all(|piece| async move { piece.is_ok() }).await);
     }
 }
