@@ -9,7 +9,6 @@ use std::io;
 use std::path::Path;
 
 use super::{extents, xfs};
-use crate::kernel::Disk;
 
 pub const NAME: &str = ".balloon";
 const STEP_BYTES: u64 = 1 << 20;
@@ -33,7 +32,7 @@ impl Balloon<'_> {
 
     /// Leaves about this many bytes free in the pool, all of which can then be written whatever becomes of the disk's room.
     pub fn leave_free(&self, wanted: u64) -> io::Result<()> {
-        let (present, free) = (self.file.metadata()?.len(), || Disk::of(&self.file).map(|pool| pool.free));
+        let (present, free) = (self.file.metadata()?.len(), || xfs::free_bytes(&self.file));
         if let Some(lacking) = wanted.checked_sub(present + free()?) {
             // XFS reserves a little of each new allocation group.
             let length =

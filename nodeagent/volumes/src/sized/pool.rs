@@ -266,7 +266,7 @@ impl Pool {
 }
 
 fn free_at(directory: &Path) -> io::Result<u64> {
-    Ok(Disk::of(File::open(directory)?)?.free)
+    xfs::free_bytes(&File::open(directory)?)
 }
 
 /// Btrfs has reflinks too, but moves and compresses extents, so that their addresses do not tell what has changed.

@@ -14,11 +14,14 @@ use nix::errno::Errno;
 use nix::mount::{MntFlags, umount2};
 
 use super::loop_device::{LoopDevice, SECTOR_BYTES};
+use crate::kernel::Disk;
 use crate::untrusted::if_found;
 
 const BLOCK_BYTES: u64 = 4096;
 /// The share of the space that inodes may take. Each growth has to state it again.
 const MAX_INODE_PERCENT: u32 = 25;
+/// XFS keeps 8,192 blocks and a few more for itself. On Linux 7.3, statfs(2) was seen to count them as free.
+const RESERVED_BYTES: u64 = 36 << 20;
 /// XFS grows by allocation groups of the first size, so an image up to this length begins with as few as it may.
 pub const TWO_GROUPS_BYTES: u64 = 8 << 30;
 /// What Linux 5.10 mounts, whatever newer tools would choose: a volume may move to an older node. A tool refuses a name that it lacks.
@@ -127,6 +130,11 @@ impl Mount {
         })?;
         Ok(())
     }
+}
+
+/// Returns how many bytes can surely be allocated on the XFS that has this file.
+pub fn free_bytes(file: &File) -> io::Result<u64> {
+    Ok(Disk::of(file)?.free.saturating_sub(RESERVED_BYTES))
 }
 
 pub fn descriptor_path(file: &impl std::os::fd::AsRawFd) -> PathBuf {
