@@ -5,12 +5,13 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 
 use super::backups::{agent, keelson};
-use super::database::Database;
+use super::database::{self, Database};
 use super::failover::postgres::Setup;
 use super::postgres::{NODES, begin, home, sampling};
-use super::{Site, claim, create, start};
-use crate::harness::{Result, eventually};
+use super::{Site, claim, create, new_disk, prepare, start};
+use crate::harness::{self, FileSystem, Result, eventually};
 
+const ROUNDS: usize = 5;
 const IDLE_VOLUMES: usize = 100;
 const IDLE_TIME: Duration = Duration::from_secs(30);
 
@@ -64,6 +65,43 @@ pub fn postgres() -> Result<()> {
         server.kubectl(&format!("delete volumesnapshot {name}"))?;
     }
     server.kubectl("get events --field-selector=reason=SnapshotTaken").map(|events| print!("{events}"))
+}
+
+/// Runs pgbench on a database of each class in turn: first on the host's disk, and then on one of XFS, which is a loop device.
+pub fn commits() -> Result<()> {
+    for file_system in [None, Some(FileSystem::Xfs)] {
+        let site = Site::new()?;
+        let server = site.fleet.machine("server")?;
+        let _disk = file_system.map(|kind| new_disk(&server, kind, true)).transpose()?;
+        start(&server, "up")?;
+        prepare(&server)?;
+        let image = site.fleet.on_the_wire(|| site.registry.push(&harness::postgres()?, "postgres", "1"))?;
+        let databases = ["standard", "sized"].map(|class| Database { server: &server, pod: class });
+        for database @ Database { pod: class, .. } in &databases {
+            let (mut claim, mut pod) = (claim(class), database::pod(&image));
+            claim["spec"]["storageClassName"] = json!(class);
+            pod["metadata"]["name"] = json!(class);
+            pod["spec"]["volumes"][0]["persistentVolumeClaim"]["claimName"] = json!(class);
+            pod["spec"]["containers"][0]["args"] = json!(["-cshared_buffers=128MB", "-cmax_wal_size=256MB"]);
+            create(&server, "persistentvolumeclaims", &claim)?;
+            create(&server, "pods", &pod)?;
+            database.initialize(10)?;
+        }
+        for clients in [1, 4] {
+            let mut rates = [Vec::new(), Vec::new()];
+            for (index, database) in databases.iter().enumerate().cycle().take(2 * ROUNDS) {
+                let pgbench = format!("pgbench --no-vacuum --client={clients} --time=4 | grep ^tps | cut -d' ' -f3");
+                rates[index].push(database.run(&pgbench)?.trim().parse::<f64>()?);
+            }
+            rates.iter_mut().for_each(|rates| rates.sort_by(f64::total_cmp));
+            let [standard, sized] = &rates;
+            let share = 100.0 * sized[ROUNDS / 2] / standard[ROUNDS / 2];
+            println!(
+                "disk {file_system:?}, {clients} clients: standard {standard:.0?}, sized {sized:.0?}: {share:.0} %"
+            );
+        }
+    }
+    Ok(())
 }
 
 /// Runs pgbench on the manual's database, with and without its standby in turn: at full speed, and at a fixed rate for the latency.

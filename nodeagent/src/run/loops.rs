@@ -167,6 +167,7 @@ impl Loops {
             volumes: volumes.clone(),
             contents: Default::default(),
             thresholds: self.budget.thresholds,
+            mtimes: Default::default(),
         });
         let upkeep = async {
             tokio::join!(

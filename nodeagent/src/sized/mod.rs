@@ -21,6 +21,7 @@ use keelson_client::snapshots::VolumeSnapshotContent;
 use keelson_objects::storage::directories::NODE;
 use keelson_process::{Backoff, BoxError, supervised};
 use nodeagent_host::untrusted::{FILE_SYSTEM_TIMEOUT, blocking_within};
+use nodeagent_volumes::sized::Slot;
 use plan::{Findings, Job};
 pub use shared::Shared;
 use tokio::time::{Instant, sleep};
@@ -61,7 +62,8 @@ async fn run_jobs(shared: &Shared) {
         }
         expects_pool = findings.is_some();
         let findings = findings.unwrap_or_default();
-        let at_rest = Findings { snapshots: findings.snapshots.clone(), ..Findings::default() };
+        let (baselines, snapshots) = (findings.baselines.clone(), findings.snapshots.clone());
+        let at_rest = Findings { baselines, snapshots, ..Findings::default() };
         let jobs = plan::jobs(&shared.own_volumes(), &shared.own_contents(), findings);
         failed.retain(|job, _| jobs.contains(job));
         for job in jobs {
@@ -106,14 +108,17 @@ async fn until_finding(shared: &Shared, at_rest: &Findings) {
     }
 }
 
-/// Returns `None` on a node that has no pool, and is not expected to have one.
+/// Refreshes the images' mtimes, and finds the work on the disk. Returns `None` on a node that has no pool, and is not expected to have one.
 async fn inspect(shared: &Shared, expects_pool: bool) -> Option<Findings> {
-    let images = shared.context.images();
+    let (images, mtimes) = (shared.context.images(), shared.mtimes.clone());
     let inspect = move || {
+        mtimes.lock().refresh(&images);
         // What cannot be read here is reported when a volume is mounted.
-        let [shut_down, converted, trash, snapshots] =
-            [images.shut_down(), images.converted(), images.trash(), images.snapshots()].map(Result::unwrap_or_default);
-        let findings = Findings { shut_down, converted, trash, snapshots: Some(snapshots.into_iter().collect()) };
+        let [shut_down, converted, trash, baselines, snapshots] =
+            [images.shut_down(), images.converted(), images.trash(), images.baselines(), images.snapshots()]
+                .map(Result::unwrap_or_default);
+        let findings =
+            Findings { shut_down, converted, trash, baselines, snapshots: Some(snapshots.into_iter().collect()) };
         (expects_pool || !matches!(images.pool.root(), Ok(None))).then_some(findings)
     };
     blocking_within("the sized volumes", FILE_SYSTEM_TIMEOUT, inspect)
@@ -133,6 +138,9 @@ async fn execute(shared: &Shared, job: &Job) -> Result<(), BoxError> {
         Job::Operate(name) => volumes::operate(shared, &name).await,
         Job::DropConversion(name) => volumes::drop_conversion(shared, &name).await,
         Job::EmptyTrash(name) => shared.on_disk(&name, |images, name| images.empty_trash(name)).await,
+        Job::DropBaseline(name) => {
+            shared.on_disk(&name, |images, name| images.remove(&Slot::Baseline(name.to_owned()))).await
+        }
         Job::Snapshot(names) => snapshots::provide(shared, &names).await,
         Job::CheckSnapshot(name) => snapshots::check(shared, &name).await,
         Job::DeleteSnapshot(name) => snapshots::delete(shared, &name).await,

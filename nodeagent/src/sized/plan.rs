@@ -27,6 +27,8 @@ pub enum Job {
     DropConversion(String),
     /// Erases the directory that a converted volume had.
     EmptyTrash(String),
+    /// Removes the baseline of a volume that has lost its standby, or has left the node.
+    DropBaseline(String),
     Snapshot(Vec<String>),
     /// Reports that the data of a snapshot has gone, or has come back.
     CheckSnapshot(String),
@@ -43,18 +45,20 @@ impl Job {
             | Job::Operate(name)
             | Job::DropConversion(name) => vec![("volume", name)],
             Job::EmptyTrash(name) => vec![("trash", name)],
+            Job::DropBaseline(name) => vec![("baseline", name)],
             Job::Snapshot(names) => names.into_iter().map(|name| ("snapshot", name)).collect(),
             Job::CheckSnapshot(name) | Job::DeleteSnapshot(name) => vec![("snapshot", name)],
         }
     }
 }
 
-/// What is on the disk: the names of the volumes that need work, and the snapshots.
+/// What is on the disk: the names of the volumes that need work, the baselines and the snapshots.
 #[derive(Default, PartialEq)]
 pub struct Findings {
     pub shut_down: Vec<String>,
     pub converted: Vec<String>,
     pub trash: Vec<String>,
+    pub baselines: Vec<String>,
     /// The IDs of the snapshots that can be read. It is `None` if the disk does not respond.
     pub snapshots: Option<HashSet<String>>,
 }
@@ -66,6 +70,10 @@ pub fn jobs(
 ) -> Vec<Job> {
     let mut jobs = Vec::from_iter(findings.shut_down.into_iter().map(Job::Recover));
     jobs.extend(findings.trash.into_iter().map(Job::EmptyTrash));
+    let has_standby = |name: &String| {
+        volumes.iter().any(|volume| volume.metadata.name.as_ref() == Some(name) && state_of(volume).pair.is_some())
+    };
+    jobs.extend(findings.baselines.into_iter().filter(|name| !has_standby(name)).map(Job::DropBaseline));
     jobs.extend(volumes.iter().filter_map(|volume| of_volume(volume, &findings.converted)));
     jobs.extend(
         contents.iter().filter_map(|content| of_content(content, contents, volumes, findings.snapshots.as_ref())),
@@ -159,6 +167,7 @@ mod tests {
     use keelson_objects::storage::directories::{CREATE, PROVISIONER};
     use keelson_volume::image::{GROW_TO, OPERATION, REPORT, SOURCE};
     use keelson_volume::moves;
+    use keelson_volume::standby::{PAIR, Pair};
     use serde_json::{from_value, json};
 
     use super::*;
@@ -181,6 +190,20 @@ mod tests {
                 ("v".into(), json!({"local": {"path": "/v", "fsType": "xfs"}}));
             assert_eq!(of_volume(&from_value(volume.clone()).unwrap(), &[name()]), expected, "{volume}");
         }
+    }
+
+    #[test]
+    fn a_baseline_stays_only_while_its_volume_has_a_standby() {
+        let volume = |name: &str, annotations| {
+            let mut volume = annotation_patch(None, annotations);
+            volume["metadata"]["name"] = name.into();
+            from_value(volume).unwrap()
+        };
+        let pair = Pair { id: "p".into(), node: "b".into(), members: vec!["paired".into()] };
+        let volumes = [volume("paired", json!({PAIR: pair})), volume("alone", json!({}))];
+        let findings =
+            Findings { baselines: ["paired", "alone", "gone"].map(String::from).into(), ..Findings::default() };
+        assert_eq!(jobs(&volumes, &[], findings), ["alone", "gone"].map(|name| Job::DropBaseline(name.into())));
     }
 
     #[test]

@@ -11,7 +11,8 @@ use nodeagent_host::machine::pressure::Thresholds;
 use nodeagent_host::untrusted::blocking;
 use nodeagent_pods::context::Context;
 use nodeagent_pods::dispatcher::Directory;
-use nodeagent_volumes::sized::Images;
+use nodeagent_volumes::sized::{Images, Mtimes};
+use parking_lot::Mutex;
 
 use crate::local_volumes::subject;
 
@@ -24,6 +25,7 @@ pub struct Shared {
     /// The snapshots of this node. They are watched from the time that it has a pool, or is found to have lost one.
     pub contents: OnceLock<Informer<VolumeSnapshotContent>>,
     pub thresholds: Thresholds,
+    pub mtimes: Arc<Mutex<Mtimes>>,
 }
 
 impl Shared {

@@ -1,6 +1,6 @@
 //! Updates the standbys once more when the machine stops without a handover, so that a later failover loses no write.
 //!
-//! It runs in a process of its own, after the agent and the pods have ended. So it opens new sessions, which read the whole volumes.
+//! It runs in a process of its own, after the agent and the pods have ended. So it opens new sessions.
 
 use std::sync::Arc;
 use std::time::Duration;

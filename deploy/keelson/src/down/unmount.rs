@@ -1,7 +1,7 @@
 //! Unmounts what pods had, and takes the volumes of the class `sized` apart from the top: mounts, loop devices, and then the pool.
 
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use keelson_cli::{Error, Result, output};
 use keelson_supervisor::cluster::{Cluster, Layout};
@@ -41,6 +41,10 @@ fn release_images(layout: &Layout, sized: &[Directory]) -> Result<Vec<LoopDevice
     // The device nodes go before their devices, or they could come to stand for somebody else's.
     let holds_images = |mount: &Mount| holders.iter().any(|holder| holder.starts_with(&mount.point));
     mounts::unmount(|table| table.of_pods(layout).into_iter().filter(|mount| !holds_images(mount)).collect())?;
+    // Writes to these images set no mtime, and the agent is no longer there to do it. rsync would pass over their last changes.
+    for image in images("filesystem").iter().filter_map(|path| std::fs::File::open(path).ok()) {
+        let _ = image.set_modified(SystemTime::now());
+    }
     // Only these devices are not detached by an unmount.
     for device in loop_devices::backed_by(&images("block")) {
         device.detach().map_err(|error| Error::file("detach", &device.path, error))?;

@@ -184,7 +184,7 @@ impl Directories {
         }
         // An interrupted conversion or cloning leaves a further copy under the volume's name.
         let [name, _] = identity(volume);
-        for slot in [Slot::Converted, Slot::Snapshot, Slot::Volume] {
+        for slot in [Slot::Baseline, Slot::Converted, Slot::Snapshot, Slot::Volume] {
             self.images().remove(&slot(name.to_owned())).map_err(Failure::at("remove", &path))?;
         }
         for tree in [self.folder().join(keelson_copier::UNFINISHED).join(name), self.folder().join(name)] {

@@ -204,7 +204,7 @@ impl<'a> Sender<'a> {
         for _ in 0..MAX_LAST_ROUNDS {
             let (is_first, mut has_changed) = (self.files.is_empty(), false);
             for window in mirror.windows()? {
-                let before = mirror.catch_up_within(window.clone())?;
+                let before = extents::share_differences(&mirror.image, &mirror.copy, window.clone())?;
                 if let Some(before) = if is_first { Some(Vec::new()) } else { before } {
                     self.send_ranges(
                         &mirror.copy,

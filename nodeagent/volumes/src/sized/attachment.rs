@@ -12,7 +12,7 @@ use keelson_files::Volatile;
 use keelson_objects::storage::sized::{Mode, relative_path};
 use nix::mount::{MsFlags, mount};
 
-use super::loop_device::{LoopDevice, make_node};
+use super::loop_device::{self, LoopDevice, make_node};
 use super::xfs::{self, Mount};
 use crate::untrusted::if_found;
 
@@ -45,6 +45,14 @@ impl Attachment {
     pub fn is_dead(&self) -> bool {
         let backing = self.device().and_then(|device| device.map(|device| device.backing()).transpose());
         backing.is_err_and(|error| xfs::is_shutdown(&error))
+    }
+
+    /// Returns how many sectors a mounted file system's device has written. It is `None` for a block volume.
+    pub fn written_sectors(&self) -> Option<u64> {
+        let number = self.path.metadata().ok().filter(|found| found.is_dir())?.dev();
+        // The field is the seventh, by the kernel's Documentation/block/stat.rst.
+        let counts = std::fs::read_to_string(loop_device::in_sysfs(number).join("stat")).ok()?;
+        counts.split_whitespace().nth(6)?.parse().ok()
     }
 
     pub fn serves(&self, image: &File) -> io::Result<bool> {
@@ -91,6 +99,10 @@ impl Attachment {
             None => self.device().ok().flatten().filter(|_| self.is_dead()),
         };
         xfs::unmount(self.mount_point())?;
+        if let Some(image) = image.filter(|_| device.is_some()) {
+            // The last writes have set no [mtime](super::mtimes). A disk that has failed must not keep the volume attached.
+            let _ = image.set_modified(std::time::SystemTime::now());
+        }
         device.map_or(Ok(()), LoopDevice::detach)
     }
 }

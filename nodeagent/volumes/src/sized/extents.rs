@@ -11,6 +11,8 @@ use nix::fcntl::{FallocateFlags, fallocate};
 /// A file is mapped in parts of this size, since a pod can give each block an extent of its own.
 const WINDOW_BYTES: u64 = 1 << 30;
 const EXTENTS_PER_CALL: usize = 512;
+/// So many differences are shared by one call, for which the source's writes wait some milliseconds.
+const DIFFERENCES_PER_CALL: usize = 64;
 
 // These are from linux/fiemap.h.
 const FS_IOC_FIEMAP: libc::Ioctl = libc::_IOWR::<[u64; 4]>(b'f' as u32, 11);
@@ -140,6 +142,17 @@ pub fn share(from: &File, to: &File, Range { start, end }: Range<u64>) -> io::Re
     // SAFETY: the kernel only reads the request, and both descriptors are open.
     Errno::result(unsafe { libc::ioctl(to.as_raw_fd(), libc::FICLONERANGE, &raw const request) })?;
     Ok(())
+}
+
+/// Makes a window of `to` share the written blocks of `from`. If they have differed, returns the extents that `to` had there.
+pub fn share_differences(from: &File, to: &File, window: Range<u64>) -> io::Result<Option<Vec<Extent>>> {
+    let before = written(to, window.clone())?;
+    let differences = differences(&before, &written(from, window)?);
+    // XFS passes quickly over the extents between them, which it finds shared already.
+    for some in differences.chunks(DIFFERENCES_PER_CALL) {
+        share(from, to, some[0].0.start..some[some.len() - 1].0.end)?;
+    }
+    Ok((!differences.is_empty()).then_some(before))
 }
 
 pub fn allocate(file: &File, Range { start, end }: Range<u64>) -> io::Result<()> {

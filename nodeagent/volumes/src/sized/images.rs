@@ -20,6 +20,7 @@ use crate::untrusted::{if_found, remove_tree};
 
 const SNAPSHOTS: &str = ".snapshots";
 const CONVERTED: &str = ".converted";
+const BASELINES: &str = ".baselines";
 /// The directories that converted volumes had, until they are erased. It lies beside the pool.
 const TRASH: &str = "trash";
 /// The attribute of an image that has the ID of its last rollback.
@@ -41,6 +42,8 @@ pub enum Slot {
     Converted(String),
     /// The copy of a volume of another node.
     Standby(String),
+    /// The blocks of a volume that its standby is known to have.
+    Baseline(String),
 }
 
 #[derive(Clone, Debug)]
@@ -56,6 +59,7 @@ impl Images {
             Slot::Snapshot(id) => (SNAPSHOTS, id),
             Slot::Converted(name) => (CONVERTED, name),
             Slot::Standby(name) => (pool::STANDBYS, name),
+            Slot::Baseline(name) => (BASELINES, name),
         };
         let Ok(name) = plain_name(name.as_ref()) else { return Ok(None) };
         Ok(self.pool.root()?.map(|root| root.join(parent).join(name)))
@@ -71,7 +75,11 @@ impl Images {
 
     /// Opens an image that must exist, and have this mode.
     pub(super) fn open(&self, slot: &Slot, mode: Mode) -> io::Result<File> {
-        let (Slot::Volume(name) | Slot::Snapshot(name) | Slot::Converted(name) | Slot::Standby(name)) = slot;
+        let (Slot::Volume(name)
+        | Slot::Snapshot(name)
+        | Slot::Converted(name)
+        | Slot::Standby(name)
+        | Slot::Baseline(name)) = slot;
         match self.find(slot)? {
             Some((image, found)) if found == mode => Ok(image),
             Some((_, found)) => Err(io::Error::other(format!("{name} has the volumeMode {found:?}, and not {mode:?}"))),
@@ -201,7 +209,12 @@ impl Images {
             let length = image.metadata()?.len();
             // A copy may have holes, and be longer than its file system. A full disk must not keep pods from the data.
             let _ = extents::fill(&image, length);
-            attachment.attach(&image, mode)?;
+            // [`super::mtimes`] has the reason. Where the kernel refuses, commits are only slower.
+            let untimed = match mode {
+                Mode::Filesystem => xfs::reopen_without_times(&self.pool.create()?, &image).ok(),
+                Mode::Block => None,
+            };
+            attachment.attach(untimed.as_ref().unwrap_or(&image), mode)?;
             let _ = attachment.resize(length);
         }
         Ok(true)
@@ -295,6 +308,14 @@ impl Images {
     /// Returns the volumes that have a [`Slot::Converted`].
     pub fn converted(&self) -> io::Result<Vec<String>> {
         self.pool.root()?.map_or(Ok(Vec::new()), |root| names_in(&root.join(CONVERTED)))
+    }
+
+    /// Returns the volumes that have a [`Slot::Baseline`].
+    pub fn baselines(&self) -> io::Result<Vec<String>> {
+        let mut names = self.pool.root()?.map_or(Ok(Vec::new()), |root| names_in(&root.join(BASELINES)))?;
+        // A crash can leave the directory without its image.
+        names.retain(|name| matches!(self.find(&Slot::Baseline(name.clone())), Ok(Some(_))));
+        Ok(names)
     }
 
     /// Puts a volume's converted copy in the place of its directory, if that is yet to be done. The directory goes first, so that

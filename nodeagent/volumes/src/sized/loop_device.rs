@@ -65,6 +65,11 @@ fn if_bound<T>(outcome: io::Result<T>) -> io::Result<Option<T>> {
     }
 }
 
+/// Returns the directory in /sys of the block device with this number.
+pub fn in_sysfs(number: u64) -> PathBuf {
+    format!("/sys/dev/block/{}:{}", major(number), minor(number)).into()
+}
+
 pub fn make_node(path: &Path, number: u64) -> io::Result<()> {
     match mknod(path, SFlag::S_IFBLK, Mode::from_bits_truncate(0o660), number) {
         Err(Errno::EEXIST) => Ok(()),
@@ -122,7 +127,7 @@ impl LoopDevice {
     }
 
     pub fn by_number(number: u64) -> io::Result<LoopDevice> {
-        let link = fs::read_link(format!("/sys/dev/block/{}:{}", major(number), minor(number)))?;
+        let link = fs::read_link(in_sysfs(number))?;
         LoopDevice::open(link.file_name().unwrap_or_default(), false)
     }
 

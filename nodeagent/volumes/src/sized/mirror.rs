@@ -24,8 +24,6 @@ use super::xfs::Mount;
 use crate::agent::while_paused;
 use crate::freezer::require_before;
 
-/// So many differences are shared by one call, for which the volume's writes wait some milliseconds.
-const DIFFERENCES_PER_CALL: usize = 64;
 const MAX_LIVE_ROUNDS: usize = 6;
 const SHORT_ROUND: Duration = Duration::from_millis(50);
 
@@ -101,30 +99,43 @@ impl Mirror {
         Ok(extents::windows(image.len()).collect())
     }
 
-    /// Brings one part up to date. If it has differed, returns the extents that the copy had there.
-    pub fn catch_up_within(&self, window: Range<u64>) -> io::Result<Option<Vec<Extent>>> {
-        let before = extents::written(&self.copy, window.clone())?;
-        let differences = extents::differences(&before, &extents::written(&self.image, window)?);
-        // XFS passes quickly over the extents between them, which it finds shared already.
-        for some in differences.chunks(DIFFERENCES_PER_CALL) {
-            extents::share(&self.image, &self.copy, some[0].0.start..some[some.len() - 1].0.end)?;
+    /// Notes where a window of the copy has come to differ from the extents that it had before, if changes are tracked.
+    fn note_changes_since(&self, before: &[Extent], window: Range<u64>) -> io::Result<()> {
+        if self.changes.is_some() {
+            let differences = extents::differences(before, &extents::written(&self.copy, window)?);
+            self.note_changes(differences.into_iter().map(|(range, _)| range));
         }
-        Ok((!differences.is_empty()).then_some(before))
+        Ok(())
     }
 
     /// Runs one round, and returns true if it has found a difference.
     fn catch_up(&self) -> io::Result<bool> {
         let (windows, mut has_differed) = (self.windows()?, false);
         for window in &windows {
-            let Some(before) = self.catch_up_within(window.clone())? else { continue };
+            let Some(before) = extents::share_differences(&self.image, &self.copy, window.clone())? else { continue };
             has_differed = true;
-            if self.changes.is_some() {
-                let differences = extents::differences(&before, &extents::written(&self.copy, window.clone())?);
-                self.note_changes(differences.into_iter().map(|(range, _)| range));
-            }
+            self.note_changes_since(&before, window.clone())?;
         }
         // A file system that has grown meanwhile would be longer than its copy.
         Ok(has_differed || self.windows()? != windows)
+    }
+
+    /// Makes the copy what a power cut would leave of the image now, without a pause. Returns false if that might take longer than `limit`.
+    ///
+    /// XFS holds the image's writes back during one reflink call, which passes quickly over what is shared already. A round goes
+    /// first, to leave little else, and to show how long it takes to go through the extents.
+    pub fn settle_alone(&self, limit: Duration) -> io::Result<bool> {
+        let begun = Instant::now();
+        self.catch_up()?;
+        if begun.elapsed() > limit {
+            return Ok(false);
+        }
+        let (windows, length) = (self.windows()?, self.copy.metadata()?.len());
+        let extents = windows.iter().map(|window| extents::written(&self.copy, window.clone()));
+        let before = extents.collect::<io::Result<Vec<_>>>()?;
+        extents::share(&self.image, &self.copy, 0..length)?;
+        windows.iter().zip(before).try_for_each(|(window, before)| self.note_changes_since(&before, window.clone()))?;
+        Ok(self.windows()? == windows)
     }
 
     /// Mounts the copy, which then no longer equals the image.

@@ -9,6 +9,7 @@ pub(crate) mod extents;
 mod images;
 mod loop_device;
 pub(crate) mod mirror;
+mod mtimes;
 pub(crate) mod pool;
 pub mod snapshots;
 #[cfg(test)]
@@ -17,5 +18,6 @@ mod xfs;
 
 pub(crate) use images::{GENERATION, with_slack};
 pub use images::{Images, Slot};
+pub use mtimes::Mtimes;
 pub use pool::{Pool, Reserve, Usage};
 pub use xfs::find_mkfs;

@@ -4,6 +4,8 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::os::unix::net::UnixStream;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, UNIX_EPOCH};
 
 use keelson_copier::frame;
 use keelson_objects::storage::sized::{Mode, Shape};
@@ -12,8 +14,9 @@ use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use serde_json::json;
 
+use super::mirror::Mirror;
 use super::snapshots::{self, Order};
-use super::{Images, Pool, Slot, extents, xfs};
+use super::{Images, Mtimes, Pool, Slot, extents, xfs};
 use crate::agent::Request;
 use crate::kernel::Disk;
 use crate::moves::{self, Command, Notice, Role, Transit};
@@ -142,6 +145,27 @@ fn a_snapshot_is_cloned_beside_its_source_and_rolled_back_to_once() -> io::Resul
 }
 
 #[test]
+fn a_commit_sets_no_mtime_but_the_next_refresh_and_a_detach_do() -> io::Result<()> {
+    on_both(|node| {
+        node.create("v", SMALL)?;
+        let (image, mut mtimes) = (node.image(), Mtimes::default());
+        let is_touched_by = |action: &mut dyn FnMut()| {
+            image.set_modified(UNIX_EPOCH).unwrap();
+            action();
+            image.metadata().unwrap().modified().unwrap() != UNIX_EPOCH
+        };
+        let mut commit = || drop(node.shell("echo row >>$v/a; sync $v/a"));
+        for _ in 0..2 {
+            assert!(!is_touched_by(&mut commit));
+            assert!(is_touched_by(&mut || mtimes.refresh(&node.images)));
+        }
+        keelson_wait::blocking("an idle volume is left alone", || !is_touched_by(&mut || mtimes.refresh(&node.images)));
+        assert!(is_touched_by(&mut || node.images.detach("v").unwrap()));
+        Ok(())
+    })
+}
+
+#[test]
 fn an_image_that_does_not_mount_is_neither_formatted_nor_an_empty_directory() -> io::Result<()> {
     let node = Node::new("xfs");
     node.create("v", SMALL)?;
@@ -247,5 +271,45 @@ fn any_changes_of_an_image_arrive_with_and_without_room_for_a_mirror() -> io::Re
         assert_eq!(target.shell(sum), source.shell(sum));
         target.images.remove(&Slot::Volume("v".into()))?;
     }
+    Ok(())
+}
+
+#[test]
+fn a_mirror_gets_one_instant_of_a_volume_that_is_never_paused() -> io::Result<()> {
+    const PLACES: u64 = 32;
+    let (node, is_over) = (Node::new("xfs"), AtomicBool::new(false));
+    node.images.create("v", BLOCK)?;
+    let (image, mirror) = (node.image(), Mirror::new(&node.images, "v")?.tracking());
+    let offset = |place: u64| place * BLOCK.capacity / PLACES;
+    let check = || -> io::Result<()> {
+        let mut known = [0; PLACES as usize];
+        while known[0] < 10 * PLACES {
+            mirror.settle_alone(Duration::MAX)?;
+            let changes = mirror.take_changes();
+            for place in (0..PLACES).filter(|place| changes.iter().any(|range| range.contains(&offset(*place)))) {
+                let mut number = [0; 8];
+                mirror.copy.read_exact_at(&mut number, offset(place))?;
+                known[place as usize] = u64::from_ne_bytes(number);
+            }
+            // At any instant, the places have the last numbers that were written.
+            let newest = known.into_iter().max().unwrap_or_default();
+            if known.iter().any(|number| newest - number >= PLACES) {
+                return Err(io::Error::other(format!("{known:?} is of no instant")));
+            }
+        }
+        Ok(())
+    };
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            for number in (0_u64..).take_while(|_| !is_over.load(Ordering::Relaxed)) {
+                image.write_all_at(&number.to_ne_bytes(), offset(number % PLACES)).unwrap();
+                image.sync_data().unwrap();
+            }
+        });
+        let outcome = check();
+        is_over.store(true, Ordering::Relaxed);
+        outcome
+    })?;
+    assert!(!mirror.settle_alone(Duration::ZERO)?);
     Ok(())
 }

@@ -163,6 +163,44 @@ pub fn grow(root: &Path, length: u64) -> io::Result<()> {
     Ok(())
 }
 
+/// Opens a file of the XFS that has `directory` once more, so that writes through it leave its mtime and ctime as they are.
+///
+/// That is what XFS does for a file that is opened by its own handle (`xfs_open_by_handle` sets `FMODE_NOCMTIME`).
+pub fn reopen_without_times(directory: &Path, file: &File) -> io::Result<File> {
+    /// This is `xfs_fsop_handlereq` of xfs_fs.h.
+    #[repr(C)]
+    struct Request {
+        descriptor: i32,
+        path: *const u8,
+        flags: i32,
+        handle: *const u64,
+        handle_bytes: u32,
+        new_handle: *mut u64,
+        new_handle_bytes: *mut u32,
+    }
+    const FD_TO_HANDLE: libc::Ioctl = libc::_IOWR::<Request>(b'X' as u32, 106);
+    const OPEN_BY_HANDLE: libc::Ioctl = libc::_IOWR::<Request>(b'X' as u32, 107);
+    // An `xfs_handle` has 24 bytes.
+    let (directory, mut handle, mut length) = (File::open(directory)?, [0_u64; 3], 0);
+    let address = handle.as_mut_ptr();
+    let request = Request {
+        descriptor: file.as_raw_fd(),
+        path: std::ptr::null(),
+        flags: libc::O_RDWR,
+        handle: address,
+        handle_bytes: size_of_val(&handle) as u32,
+        new_handle: address,
+        new_handle_bytes: &raw mut length,
+    };
+    // SAFETY: the request has the kernel's layout, and points to room for a handle and its length. The second call returns a new descriptor.
+    let inheritable = unsafe {
+        Errno::result(libc::ioctl(file.as_raw_fd(), FD_TO_HANDLE, &raw const request))?;
+        File::from_raw_fd(Errno::result(libc::ioctl(directory.as_raw_fd(), OPEN_BY_HANDLE, &raw const request))?)
+    };
+    // The call cannot set `FD_CLOEXEC`, and a duplicate has it.
+    inheritable.try_clone()
+}
+
 /// XFS shuts down when it cannot write its log, and then fails each call in this way until it is mounted anew.
 pub fn is_shutdown(error: &io::Error) -> bool {
     error.raw_os_error() == Some(libc::EIO)

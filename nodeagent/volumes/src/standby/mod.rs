@@ -1,9 +1,10 @@
 //! The disk's side of [standby copies](keelson_volume::standby), and the two copiers of a session.
 //!
 //! The sender keeps a [mirror](crate::sized::mirror) of each image, and so knows which blocks have changed. That knowledge ends with
-//! its process, so a session begins by comparing checksums. The receiver changes a whole copy only through a journal. A reflink for
+//! its process, so a session begins from the [baseline], or else by comparing checksums. The receiver changes a whole copy only through a journal. A reflink for
 //! each update would take seconds once the image is fragmented.
 
+mod baseline;
 mod copies;
 mod journal;
 mod protocol;

@@ -64,6 +64,8 @@ pub struct Image {
 /// What the sender sends. Members are named by their index. All but `Data` get a [reply](crate::moves::protocol::Reply).
 #[derive(Serialize, Deserialize)]
 pub enum Message {
+    /// The reply's payload has, in JSON, the version of each member's copy if that is whole and from this primary. It is empty from a
+    /// standby of an earlier release.
     Begin {
         key: [u8; 16],
         images: Vec<Image>,

@@ -41,6 +41,8 @@ struct Member {
     length: u64,
     /// A copy that is not whole has nothing to lose, and is written in place.
     is_whole: bool,
+    /// The version with which the session has found the copy, if that is whole and from the same primary.
+    found_version: Option<Version>,
 }
 
 impl Member {
@@ -71,7 +73,9 @@ impl Member {
         let image = pool::open(&path)?;
         let _room = images.pool.make_room(length.saturating_sub(image.metadata()?.len()))?;
         extents::fill(&image, length)?;
-        Ok(Member { grant, generation, locked, image, length, is_whole })
+        let is_of_primary = |record: &Record| record.uid == grant.uid && record.generation == grant.generation;
+        let found_version = holding.record.filter(|it| is_whole && is_of_primary(it)).and_then(|it| it.version);
+        Ok(Member { grant, generation, locked, image, length, is_whole, found_version })
     }
 }
 
@@ -112,7 +116,8 @@ impl<'a> Receiver<'a> {
     }
 
     fn run(mut self, mut input: impl Read, agent: &UnixStream) -> io::Result<()> {
-        let (mut opened, mut is_updated, mut payload) = (None, false, Vec::new());
+        let versions = Vec::from_iter(self.members.iter().map(|member| member.found_version));
+        let (mut opened, mut is_updated, mut payload) = (None, false, serde_json::to_vec(&versions)?);
         loop {
             self.reply(&std::mem::take(&mut payload))?;
             match (frame::read(&mut input)?.0, opened.take()) {

@@ -1,13 +1,16 @@
 //! Takes snapshots of a group, and sends what the standby lacks of them.
 
+use std::fs::File;
 use std::io::{self, BufWriter, Write as _};
 use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
 use std::os::unix::net::UnixStream;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use keelson_copier::frame;
+use keelson_volume::replica::Version;
 
+use super::baseline;
 use super::protocol::{COMPARED_BYTES, Command, FRAME_BYTES, Image, Message, Notice, PIECE_BYTES, Piece, checksums};
 use super::versions::{Stamp, generation_of};
 use crate::agent::{Request, ask};
@@ -17,6 +20,12 @@ use crate::sized::mirror::{self, Mirror};
 use crate::sized::{Images, Slot, extents};
 
 const MAX_PAUSE: Duration = Duration::from_secs(3);
+/// A volume's writes wait about this long at most, which is a tenth of the time between two updates. If that is too short, its pods are paused.
+const MAX_STALL: Duration = Duration::from_millis(300);
+/// The baselines follow an update no more often than this. The next session sends again what they lack.
+const BASELINE_INTERVAL: Duration = Duration::from_secs(60);
+/// A range with more holes than this is compared as a whole, since each hole costs a request.
+const MAX_COMPARED_HOLES: usize = 64;
 const MAX_UNSYNCED_BYTES: u64 = 64 << 20;
 const PREFETCHED_PIECES: usize = 256;
 
@@ -34,19 +43,42 @@ pub fn serve(images: &Images, names: Vec<String>, peer: &UnixStream, agent: &Uni
     let lengths = announced.iter().map(|image| image.length).collect();
     let mut sender =
         Sender { peer, agent, checksummer: Checksummer::new(&key), names, lengths, stamps, mirrors: Vec::new() };
-    sender.ask(&Message::Begin { key, images: announced })?;
-    for name in &sender.names {
-        sender.mirrors.push(Mirror::new(images, name)?.tracking());
+    frame::write(peer, &Message::Begin { key, images: announced }, &[])?;
+    let copied: Vec<Option<Version>> = serde_json::from_slice(&sender.read_reply()?).unwrap_or_default();
+    for (member, name) in sender.names.clone().iter().enumerate() {
+        sender.mirrors.push(new_mirror(images, name)?.tracking());
+        let baseline = baseline::find(images, name, &sender.mirrors[member])?;
+        let baseline = baseline.filter(|(_, version)| copied.get(member) >= Some(&Some(*version)));
+        yielding(|| sender.find_differences(member, baseline.as_ref().map(|(file, _)| file)))?;
     }
-    yielding(|| (0..sender.names.len()).try_for_each(|member| sender.compare(member)))?;
     // The first update gives all copies the record of one instant, also if none of them differs.
-    let mut is_first = true;
-    while let Ok((command, _)) = frame::read(agent) {
+    let (mut is_first, mut next_baselines) = (true, Instant::now());
+    while let Ok((command, _)) = frame::read::<Command>(agent) {
+        let is_last = command.handover.is_some();
         let notice = sender.update(command, is_first)?;
-        is_first &= notice == Notice::Skipped;
         frame::write(agent, &notice, &[])?;
+        let has_committed = matches!(notice, Notice::Updated(bytes) if is_first || bytes > 0);
+        is_first &= !has_committed;
+        if has_committed && !is_last && next_baselines <= Instant::now() {
+            for ((name, mirror), stamp) in sender.names.iter().zip(&sender.mirrors).zip(&sender.stamps) {
+                // A failure only leaves more work to the next session.
+                let _ = baseline::advance(images, name, mirror, stamp.version);
+            }
+            next_baselines = Instant::now() + BASELINE_INTERVAL;
+        }
     }
     Ok(())
+}
+
+/// Makes a volume's mirror. A baseline that has fallen behind gives its room up for that.
+fn new_mirror(images: &Images, name: &str) -> io::Result<Mirror> {
+    match Mirror::new(images, name) {
+        Err(error) if error.kind() == io::ErrorKind::StorageFull => {
+            images.remove(&Slot::Baseline(name.to_owned()))?;
+            Mirror::new(images, name)
+        }
+        made => made,
+    }
 }
 
 struct Sender<'a> {
@@ -70,16 +102,32 @@ impl Sender<'_> {
         reply.map(|()| payload).map_err(|why| io::Error::other(format!("on the standby: {why:.300}")))
     }
 
-    /// Notes as changed all pieces in which the standby's copy differs from the mirror. Both nodes read at the same time.
-    fn compare(&self, member: usize) -> io::Result<()> {
+    /// Notes as changed all in which the standby's copy may differ from the mirror. That copy has all blocks of `baseline`.
+    fn find_differences(&self, member: usize, baseline: Option<&File>) -> io::Result<()> {
         let (mirror, total) = (&self.mirrors[member], self.lengths[member]);
         for range in extents::split(0..total, COMPARED_BYTES) {
-            frame::write(self.peer, &Message::Compare { member, range: range.clone() }, &[])?;
-            let (own, theirs) = (checksums(&self.checksummer, &mirror.copy, range.clone())?, self.read_reply()?);
-            let (mut own, mut theirs) = (own.chunks(16), theirs.chunks(16));
-            mirror.note_changes(extents::split(range, PIECE_BYTES).filter(|_| own.next() != theirs.next()));
+            let written = extents::written(&mirror.copy, range.clone())?;
+            // A hole may have had data in an update that the baseline lacks. Neither node reads what it has never written.
+            let holes = extents::gaps(range.clone(), written.iter().map(|extent| extent.range.clone()));
+            if let Some(baseline) = baseline.filter(|_| holes.len() <= MAX_COMPARED_HOLES) {
+                let differences = extents::differences(&extents::written(baseline, range)?, &written);
+                mirror.note_changes(differences.into_iter().filter_map(|(range, has_data)| has_data.then_some(range)));
+                holes.into_iter().try_for_each(|hole| self.compare(member, hole))?;
+            } else {
+                self.compare(member, range)?;
+            }
             frame::write(self.agent, &Notice::Progress { sent: 0, total }, &[])?;
         }
+        Ok(())
+    }
+
+    /// Notes as changed the pieces of a range whose checksums differ. Both nodes read at the same time.
+    fn compare(&self, member: usize, range: Range<u64>) -> io::Result<()> {
+        let mirror = &self.mirrors[member];
+        frame::write(self.peer, &Message::Compare { member, range: range.clone() }, &[])?;
+        let (own, theirs) = (checksums(&self.checksummer, &mirror.copy, range.clone())?, self.read_reply()?);
+        let (mut own, mut theirs) = (own.chunks(16), theirs.chunks(16));
+        mirror.note_changes(extents::split(range, PIECE_BYTES).filter(|_| own.next() != theirs.next()));
         Ok(())
     }
 
@@ -110,10 +158,16 @@ impl Sender<'_> {
         self.ask(&Message::Commit).map(|()| Notice::Updated(total))
     }
 
-    /// Makes the mirrors equal their volumes at one instant. Pods are paused only if they never stop writing for a whole round.
+    /// Makes the mirrors equal their volumes at one instant. Pods are paused only if they never stop writing for a whole round, and
+    /// have several volumes or one of very many extents.
     fn take_snapshot(&self) -> io::Result<()> {
         if mirror::is_settled(&self.mirrors)? {
             return Ok(());
+        }
+        if let [only] = &self.mirrors[..]
+            && only.settle_alone(MAX_STALL)?
+        {
+            return only.check_room();
         }
         mirror::approach(&self.mirrors)?;
         if mirror::is_settled(&self.mirrors)? {

@@ -10,14 +10,16 @@ use keelson_volume::moves::Arrival;
 use keelson_volume::replica::{self, Grant};
 use keelson_volume::standby::{Freshness, Pair, SetAside};
 use keelson_volume::{Volume, failover};
+use rand::rngs::StdRng;
+use rand::{Rng as _, SeedableRng as _};
 
 use super::journal::{self, Journal};
 use super::protocol::{Image, Message, Piece};
 use super::{Command, Copies, Notice, Role, pin_version, serve, set_aside};
 use crate::moves::protocol::{Checksummer, Reply};
 use crate::moves::{Departure, Transit};
-use crate::sized::Slot;
 use crate::sized::tests::{BLOCK, Node};
+use crate::sized::{Slot, extents, pool};
 
 const NAMES: [&str; 2] = ["v", "w"];
 const KEY: [u8; 16] = [0; 16];
@@ -94,6 +96,61 @@ fn only_changes_are_sent_and_an_idle_group_is_not_written() {
             NAMES.iter().for_each(|name| write(&a, name, round * 999_999, &[2; 9000]));
         }
     });
+}
+
+#[test]
+fn a_new_session_reads_only_what_has_changed() {
+    let read_bytes = || {
+        let counts = std::fs::read_to_string("/proc/self/io").unwrap();
+        counts.split_whitespace().nth(1).unwrap().parse::<u64>().unwrap()
+    };
+    let (a, b) = synced_pair();
+    write(&a, "v", 5, b"between two sessions");
+    let before = read_bytes();
+    assert!(matches!(session(&a, &b, |update| update()), Notice::Updated(1..500_000)));
+    // Each node has 8 MiB of data.
+    assert!(read_bytes() - before < 2 << 20, "{} bytes were read", read_bytes() - before);
+    assert!(read(&a, Slot::Volume) == read(&b, Slot::Standby));
+}
+
+#[test]
+fn no_history_of_either_disk_makes_a_session_leave_a_difference() -> io::Result<()> {
+    let ((a, b), mut random) = (synced_pair(), StdRng::seed_from_u64(112));
+    let change = |random: &mut StdRng| {
+        let (start, length) = (random.random_range(0..6 << 20), random.random_range(1..300_000));
+        match random.random::<u8>() {
+            ..80 => extents::punch(&a.images.find(&Slot::Volume("v".into()))?.unwrap().0, start..start + length),
+            byte => {
+                a.images.find(&Slot::Volume("v".into()))?.unwrap().0.write_all_at(&vec![byte; length as usize], start)
+            }
+        }
+    };
+    let on_standby = |line: &str| drop(b.shell(&format!("cd disk/volumes/.sized/pool/.standby && {line}")));
+    for step in 0..24 {
+        let (image, snapshot) =
+            (a.images.find(&Slot::Volume("v".into()))?.unwrap().0, pool::draft(&a.images.pool.create()?)?);
+        session(&a, &b, |update| {
+            assert!(matches!(update(), Notice::Updated(_)));
+            assert!(read(&a, Slot::Volume) == read(&b, Slot::Standby), "step {step}");
+            // The snapshot equals the baseline, which then falls behind.
+            extents::share(&image, &snapshot, 0..BLOCK.capacity)?;
+            (0..20).try_for_each(|_| change(&mut random))?;
+            assert!(matches!(update(), Notice::Updated(_)));
+            (0..20).try_for_each(|_| change(&mut random))
+        })?;
+        match step % 6 {
+            0 => on_standby("rm -rf .earlier; cp -a v .earlier"),
+            1 => {
+                a.images.publish(&snapshot, &Slot::Snapshot(step.to_string()), BLOCK.mode)?;
+                a.images.roll_back("v", BLOCK, &step.to_string(), &step.to_string())?;
+            }
+            2 => Copies(&b.images).erase("v")?,
+            3 => extents::punch(&image, 0..BLOCK.capacity)?,
+            4 => on_standby("rm -r v; mv .earlier v"),
+            _ => {}
+        }
+    }
+    Ok(())
 }
 
 #[test]

@@ -73,7 +73,7 @@ pub const SCENARIOS: [Scenario<World>; 38] = [
     Scenario::apart("standby-old-writers", standbys::refuse_an_old_writer).slow(),
 ];
 
-pub const LONG: [Scenario<World>; 11] = [
+pub const LONG: [Scenario<World>; 12] = [
     Scenario::apart("postgres-failover", failover::postgres::seeded),
     Scenario::apart("postgres-broken-link", failover::ordinary_days::outlive_a_broken_link),
     Scenario::apart("standby-bench", volume_bench::standby),
@@ -83,6 +83,7 @@ pub const LONG: [Scenario<World>; 11] = [
     Scenario::apart("postgres-hooks", backups::postgres::with_hooks),
     Scenario::apart("postgres-moves", || postgres::seeded("standard")),
     Scenario::apart("postgres-sized", || postgres::seeded("sized")),
+    Scenario::apart("commit-bench", volume_bench::commits),
     Scenario::apart("volume-bench", volume_bench::postgres),
     Scenario::apart("idle-volume-bench", volume_bench::idle),
 ];
