@@ -64,6 +64,9 @@ pub struct Options {
     /// settings, e.g. vm=shim=io.containerd.kata.v2;config=/etc/vm.toml;pod-annotations=io.katacontainers.*
     #[arg(long, value_delimiter = ',', value_parser = nodeagent_runtime::handlers::validate_flag)]
     pub runtime_handler: Vec<String>,
+    /// Runtime handler of new pods that name no RuntimeClass, e.g. crun or nvidia.
+    #[arg(long, default_value = "runc")]
+    pub default_runtime: String,
     /// Serving certificate of the agent's API (logs, exec, attach, port-forward, metrics).
     #[arg(long, visible_alias = "cert")]
     pub tls_cert_file: PathBuf,

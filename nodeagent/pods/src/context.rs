@@ -55,6 +55,9 @@ pub struct Context {
     /// Every new pod gets a pause container.
     #[doc(hidden)]
     pub pause_containers: bool,
+    /// The runtime handler of pods that name no RuntimeClass. The empty name stands for runc.
+    #[doc(hidden)]
+    pub default_runtime: String,
     /// The cluster's Nodes, once the agent watches them.
     #[doc(hidden)]
     pub nodes: Option<Informer<Node>>,
@@ -121,6 +124,7 @@ impl Context {
             certificates: Arc::default(),
             lacks_inodes: Arc::default(),
             pause_containers: false,
+            default_runtime: String::new(),
             nodes: None,
             pushed: None,
             cloud: Arc::default(),

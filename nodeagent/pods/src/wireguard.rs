@@ -52,7 +52,7 @@ pub async fn lower_mtu_of_running_pods(runtime: &Runtime, bridge: &str, limit: u
         mtu::lower(&bridge, limit).ok()?;
         // gVisor and virtual machines have copied the MTU into their own network stacks, and would go on sending larger frames.
         let adaptable =
-            sandboxes.iter().filter(|sandbox| sandbox.ready && Handler::of_record(&sandbox.runtime).is_runc());
+            sandboxes.iter().filter(|sandbox| sandbox.ready && Handler::of_record(&sandbox.runtime).is_native());
         for netns in adaptable.filter_map(|sandbox| sandbox.netns.as_ref()) {
             if let Err(error) = mtu::in_namespace(netns, || mtu::lower(INTERFACE, limit)).flatten() {
                 tracing::debug!(%error, netns = %netns.display(), "a pod keeps its MTU");

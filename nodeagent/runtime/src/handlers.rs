@@ -141,6 +141,11 @@ impl Handler {
         self.shim == RUNC && self.binary.is_none()
     }
 
+    /// Returns true for runc and crun, whose containers are plain processes that join the namespaces which they are given.
+    pub fn is_native(&self) -> bool {
+        self.is_runc() || self.binary_name() == Some("crun")
+    }
+
     /// Those of a pod's annotations that the runtime gets.
     pub fn passed(&self, annotations: &BTreeMap<String, String>) -> BTreeMap<String, String> {
         let matches = |name: &str, pattern: &String| {

@@ -36,7 +36,7 @@ impl Runtime {
             return Ok((network.await?, pid));
         }
         // A virtual machine or gVisor takes over the interfaces that it finds when it starts.
-        if !handler.is_runc() {
+        if !handler.is_native() {
             return Ok((network.await?, pause.await.map_err(gvisor::with_advice)?));
         }
         // Neither is cut off when the other fails: what is half made cannot be cleaned up.

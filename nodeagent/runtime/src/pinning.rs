@@ -20,7 +20,10 @@ const KINDS: [&str; 2] = ["ipc", "uts"];
 /// their virtual machine with the pause container. Unusual sysctls are left to runc, which knows which of them are the pod's own.
 pub fn needs_pause(spec: &SandboxSpec, handler: &Handler) -> bool {
     let is_of_own_network = |name: &String| !spec.host_network && name.starts_with("net.") && !name.contains('/');
-    spec.share_process_namespace || spec.own_users || !handler.is_runc() || !spec.sysctls.keys().all(is_of_own_network)
+    spec.share_process_namespace
+        || spec.own_users
+        || !handler.is_native()
+        || !spec.sysctls.keys().all(is_of_own_network)
 }
 
 /// Creates the pod's IPC and UTS namespaces, sets its hostname and sysctls, and pins the namespaces in `directory`.
@@ -94,7 +97,7 @@ mod tests {
         let with_sysctl =
             |name: &str| SandboxSpec { sysctls: [(name.into(), "1".into())].into(), ..SandboxSpec::default() };
         let usual = with_sysctl("net.ipv4.ip_unprivileged_port_start");
-        assert!(!needs_pause(&usual, &runc));
+        assert!(!needs_pause(&usual, &runc) && !needs_pause(&usual, &Handler::of_record("/usr/bin/crun")));
         for handler in ["io.containerd.kata.v2", "runsc"] {
             assert!(needs_pause(&usual, &Handler::of_record(handler)), "{handler}");
         }

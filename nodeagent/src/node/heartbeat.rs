@@ -189,7 +189,7 @@ impl Heartbeat {
         NodeStatus {
             conditions: Some(conditions),
             images: Some(list_images(images.unwrap_or_default())),
-            runtime_handlers: Some(super::object::handlers(runtime.handler_names())),
+            runtime_handlers: Some(super::object::handlers(runtime.handler_names(), &self.context.default_runtime)),
             ..self.description.status()
         }
     }

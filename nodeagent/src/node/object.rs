@@ -71,7 +71,7 @@ impl Description {
             node_info: Some(self.info.clone()),
             declared_features: Some(DECLARED_FEATURES.map(str::to_owned).into()),
             features: Some(NodeFeatures { supplemental_groups_policy: Some(true) }),
-            runtime_handlers: Some(handlers(BTreeSet::new())),
+            runtime_handlers: Some(handlers(BTreeSet::new(), "")),
             ..NodeStatus::default()
         }
     }
@@ -135,16 +135,19 @@ impl Description {
     }
 }
 
-/// The usual runtime, which pods that name no class get, and what it can do. Of the others only the names are known.
-pub(super) fn handlers(names: BTreeSet<String>) -> Vec<NodeRuntimeHandler> {
+/// Lists the runtimes, where the empty name is that of pods without a class. Only of runc is it known what it can do.
+pub(super) fn handlers(names: BTreeSet<String>, default: &str) -> Vec<NodeRuntimeHandler> {
     let features = NodeRuntimeHandlerFeatures {
         recursive_read_only_mounts: Some(kernel::has_recursive_read_only()),
         user_namespaces: Some(kernel::has_user_namespaces()),
     };
-    let of = |name: &str| NodeRuntimeHandler { name: Some(name.to_owned()), features: Some(features.clone()) };
-    let others = names.into_iter().filter(|name| !matches!(name.as_str(), "" | "runc"));
-    let others = others.map(|name| NodeRuntimeHandler { name: Some(name), features: None });
-    [of(""), of("runc")].into_iter().chain(others).collect()
+    let is_runc = |name: &str| matches!(name, "" | "runc");
+    let of = |name: &str, runtime: &str| NodeRuntimeHandler {
+        name: Some(name.to_owned()),
+        features: is_runc(runtime).then(|| features.clone()),
+    };
+    let others = names.iter().filter(|name| !is_runc(name)).map(|name| of(name, name));
+    [of("", default), of("runc", "runc")].into_iter().chain(others).collect()
 }
 
 /// What an administrator has added to the node's capacity stays, and pods may have all of it.

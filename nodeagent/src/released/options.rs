@@ -32,6 +32,7 @@ macro_rules! options {
                     default_reserved_memory: None,
                     fencing_watchdog: None,
                     pause_containers: false,
+                    default_runtime: "runc".to_owned(),
                     pod_mtu: None,
                     wireguard: false,
                     update_standbys: false,

@@ -145,6 +145,7 @@ fn create_context(
         runtime,
     });
     context.pause_containers = options.pause_containers;
+    context.default_runtime.clone_from(&options.default_runtime);
     context.swap_for_pods = settings::swap_for_pods(options, &context.runtime);
     context.max_pod_mtu = options.pod_mtu;
     context.wireguard = options.wireguard.then(|| Arc::new(WireGuard::new(&options.runtime_dir)));

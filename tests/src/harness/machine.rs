@@ -64,3 +64,17 @@ pub fn on_the_machine_beside(work: impl FnOnce() -> Result<()> + Send) -> Result
     };
     std::thread::scope(|scope| scope.spawn(|| catching(whole)).join().expect("a caught panic ends no thread"))
 }
+
+/// Unmounts the unified hierarchy of a machine with hybrid cgroups, which crun refuses. Fails outside `tests/sandbox`.
+#[doc(hidden)]
+pub fn allow_crun() -> Result<()> {
+    if !std::env::temp_dir().join(".sandbox").exists() {
+        return Err("this changes the mounts of cgroups, so it runs only in tests/sandbox".into());
+    }
+    let unified = std::path::Path::new("/sys/fs/cgroup/unified");
+    if unified.exists() {
+        nix::mount::umount(unified)?;
+        std::fs::remove_dir(unified)?;
+    }
+    Ok(())
+}

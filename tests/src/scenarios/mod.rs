@@ -11,6 +11,7 @@ mod bounds;
 mod configuration;
 mod conformance;
 mod custom_names;
+mod default_runtime;
 mod disks;
 mod exclusive_cpus;
 mod explain;
@@ -103,7 +104,7 @@ pub fn all() -> Vec<Scenario<World>> {
     scenarios.extend(on_the_cluster);
     scenarios.push(Scenario::alone("purge", life_cycle::purge));
     scenarios.push(Scenario::apart("two-clusters-at-once", life_cycle::two_at_once));
-    scenarios.push(other_plugins::SCENARIO);
+    scenarios.extend([other_plugins::SCENARIO, default_runtime::SCENARIO]);
     scenarios.extend(between_nodes::SCENARIOS);
     scenarios.extend(operations::SCENARIOS);
     scenarios.extend(history::APART);

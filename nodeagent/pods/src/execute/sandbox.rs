@@ -86,9 +86,11 @@ impl Job {
         conflict.map_or(Ok(()), Err)
     }
 
-    /// Fetches the handler name of the pod's RuntimeClass. Returns an empty string if the pod names no class.
+    /// Fetches the handler name of the pod's RuntimeClass. Returns the node's default if the pod names no class.
     async fn runtime_handler(&self) -> Result<String, BoxError> {
-        let Some(class) = &spec::spec(&self.pod).runtime_class_name else { return Ok(String::new()) };
+        let Some(class) = &spec::spec(&self.pod).runtime_class_name else {
+            return Ok(self.context.default_runtime.clone());
+        };
         match self.context.offline() {
             Some(autonomy) => Ok(autonomy.runtime_handler(class)?),
             None => Ok(self.context.client.all::<RuntimeClass>().get(class).await?.handler),

@@ -1,4 +1,5 @@
 //! What people wait for and what pods cost, on a node of ours and on one of upstream's, with the same containerd and runc.
+//! Ours is measured with crun too.
 //!
 //! The clusters run one after the other, each as the only one of a `tests/sandbox`. So each has the machine to itself, and all that
 //! it does to the network and to cgroups ends with it.
@@ -13,7 +14,7 @@ use std::io::{BufRead as _, BufReader};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use keelson_tests::harness::{Cluster, MINDS_NO_FULL_DISK, Network, Result, Shape, peer};
+use keelson_tests::harness::{Cluster, MINDS_NO_FULL_DISK, Network, Result, Shape, allow_crun, peer};
 
 use crate::connection::Server;
 use crate::table::Table;
@@ -26,13 +27,17 @@ const MAX_PODS: usize = 250;
 #[derive(Clone, Copy, clap::ValueEnum)]
 pub enum Side {
     Keelson,
+    /// Keelson with crun as its default runtime.
+    Crun,
     Upstream,
 }
 
 pub fn measure(pods: usize, seconds: u64, table: &mut Table) -> Result<()> {
     let upstream = in_a_sandbox("upstream", pods, seconds)?;
-    for ((what, ours), (_, theirs)) in in_a_sandbox("keelson", pods, seconds)?.iter().zip(&upstream) {
-        ours.add_rows(what, theirs, table);
+    for (side, suffix) in [("keelson", ""), ("crun", ", with crun")] {
+        for ((what, ours), (_, theirs)) in in_a_sandbox(side, pods, seconds)?.iter().zip(&upstream) {
+            ours.add_rows(&format!("{what}{suffix}"), theirs, table);
+        }
     }
     Ok(())
 }
@@ -68,7 +73,11 @@ pub async fn measure_side(side: Side, pods: usize, seconds: u64) -> Result<()> {
     let root = directory.join("cluster");
     std::fs::create_dir(&root)?;
     match side {
-        Side::Keelson => on_keelson(&root, &image, pods, seconds).await,
+        Side::Keelson => on_keelson("runc", &root, &image, pods, seconds).await,
+        Side::Crun => {
+            allow_crun()?;
+            on_keelson("crun", &root, &image, pods, seconds).await
+        }
         Side::Upstream => {
             let node = upstream::Node::start(&root, &image).await?;
             steps::run(&node.server, pods, seconds)
@@ -78,10 +87,10 @@ pub async fn measure_side(side: Side, pods: usize, seconds: u64) -> Result<()> {
     }
 }
 
-async fn on_keelson(root: &Path, image: &Path, pods: usize, seconds: u64) -> Result<()> {
+async fn on_keelson(runtime: &str, root: &Path, image: &Path, pods: usize, seconds: u64) -> Result<()> {
     let mut cluster = Cluster::at(root)?;
     let mut flags = MINDS_NO_FULL_DISK.map(str::to_owned).to_vec();
-    flags.push(format!("nodeagent=--max-pods={MAX_PODS}"));
+    flags.extend([format!("nodeagent=--max-pods={MAX_PODS}"), format!("nodeagent=--default-runtime={runtime}")]);
     cluster.up(Shape { nodes: 1, members: 1, network: Network::Host }, &flags)?;
     cluster.keelson("images", &["load".to_owned(), image.display().to_string()])?;
     // It ends with the sandbox, which is quicker than to remove the Job's pods one by one.
