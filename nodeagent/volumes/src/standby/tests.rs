@@ -144,9 +144,9 @@ fn no_history_of_either_disk_makes_a_session_leave_a_difference() -> io::Result<
                 a.images.publish(&snapshot, &Slot::Snapshot(step.to_string()), BLOCK.mode)?;
                 a.images.roll_back("v", BLOCK, &step.to_string(), &step.to_string())?;
             }
-            2 => Copies(&b.images).erase("v")?,
-            3 => extents::punch(&image, 0..BLOCK.capacity)?,
-            4 => on_standby("rm -r v; mv .earlier v"),
+            2 => on_standby("rm -r v; mv .earlier v"),
+            3 => Copies(&b.images).erase("v")?,
+            4 => extents::punch(&image, 0..BLOCK.capacity)?,
             _ => {}
         }
     }
