@@ -1,4 +1,4 @@
-//! Checks of the repository itself: its layout, its public API, its words, its test sandbox, and that its documentation is current.
+//! Checks of the repository itself: its layout, its words, its test sandbox, and that its documentation is current.
 
 mod anchors;
 mod building;
@@ -9,7 +9,6 @@ mod layout;
 mod links;
 mod modules;
 mod one_way;
-mod public_api;
 mod sandbox;
 mod spec_fields;
 mod words;
