@@ -263,7 +263,7 @@ impl Dispatcher {
         let is_of_a_mirror = match &change {
             Event::Applied { old, new } => old.iter().chain([new]).any(|pod| spec::is_mirror(pod)),
             Event::Deleted(pod) => spec::is_mirror(pod),
-            Event::Resync => false,
+            Event::Resync => true,
         };
         if is_of_a_mirror {
             self.forward_mirror_pods().await;
@@ -286,7 +286,22 @@ impl Dispatcher {
                 self.send(&uid, Message::Pod(pod)).await;
                 self.send(&uid, Message::Gone).await;
             }
-            Event::Resync => {}
+            Event::Resync => self.resync().await,
+        }
+    }
+
+    /// Makes up for events that the informer has dropped: ends the pods that it no longer has, and applies all others.
+    async fn resync(&mut self) {
+        let store = self.pods.store();
+        let present = Vec::from_iter(store.values().filter(|pod| !spec::is_mirror(pod)).cloned());
+        for (uid, entry) in &self.entries {
+            let is_static = spec::is_static(&entry.newest.lock());
+            if !is_static && !present.iter().any(|pod| spec::uid(pod) == uid) {
+                self.send(uid, Message::Gone).await;
+            }
+        }
+        for pod in present {
+            self.apply(pod).await;
         }
     }
 

@@ -11,6 +11,9 @@ use crate::client::Call;
 use crate::json::{decode, encode};
 use crate::{Client, DeleteOptions, Error, ListOptions, Patch, Resource, WatchOptions, WatchStream};
 
+/// The limit of each request by which a whole list is read. The API server also ends a page at a size in bytes.
+const PAGE_OBJECTS: i64 = 500;
+
 /// A resource, in one namespace or in all. Cheap to clone.
 pub struct Api<K> {
     client: Client,
@@ -142,14 +145,30 @@ impl<K: Serialize + DeserializeOwned> Api<K> {
         }
     }
 
+    /// Lists one page if `options` has a limit, and all objects otherwise.
+    ///
+    /// All objects are read in pages too, so only one page's JSON is in memory beside what `K` keeps. A page may have fewer objects
+    /// than the limit: only an empty continue token ends a list.
     pub async fn list(&self, options: &ListOptions) -> Result<List<K>, Error> {
-        let call = Call {
-            verb: Verb::List,
-            target: self.target("", ""),
-            options: list_options(options),
-            body: Bytes::new(),
-            content_type: "",
-        };
+        if options.limit > 0 {
+            return self.list_page(list_options(options)).await;
+        }
+        let mut request = wire::Options { limit: PAGE_OBJECTS, ..list_options(options) };
+        let mut list = self.list_page(request.clone()).await?;
+        // A continue token names its own resourceVersion.
+        request.resource_version.clear();
+        while !list.continue_token.is_empty() {
+            request.continue_token = list.continue_token;
+            let page = self.list_page(request.clone()).await?;
+            list.items.extend(page.items);
+            list.continue_token = page.continue_token;
+        }
+        Ok(list)
+    }
+
+    async fn list_page(&self, options: wire::Options) -> Result<List<K>, Error> {
+        let call =
+            Call { verb: Verb::List, target: self.target("", ""), options, body: Bytes::new(), content_type: "" };
         let body: ListBody<K> = decode("a list", &self.client.call(call).await?)?;
         Ok(List {
             items: body.items,

@@ -129,7 +129,35 @@ pub fn key_of(metadata: &ObjectMeta) -> ObjectKey {
     ObjectKey::new(metadata.namespace.as_deref().unwrap_or_default(), metadata.name.as_deref().unwrap_or_default())
 }
 
-/// Any object, of which only the metadata is kept: for those who act on all kinds alike.
+/// Reads metadata without its labels, annotations and managed fields, which may be most of a large object.
+fn bare_metadata<'de, D: Deserializer<'de>>(deserializer: D) -> Result<ObjectMeta, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(remote = "ObjectMeta", rename_all = "camelCase")]
+    struct Bare {
+        #[serde(skip)]
+        annotations: Option<BTreeMap<String, String>>,
+        creation_timestamp: Option<Time>,
+        deletion_grace_period_seconds: Option<i64>,
+        deletion_timestamp: Option<Time>,
+        finalizers: Option<Vec<String>>,
+        generate_name: Option<String>,
+        generation: Option<i64>,
+        #[serde(skip)]
+        labels: Option<BTreeMap<String, String>>,
+        #[serde(skip)]
+        managed_fields: Option<Vec<ManagedFieldsEntry>>,
+        name: Option<String>,
+        namespace: Option<String>,
+        owner_references: Option<Vec<OwnerReference>>,
+        resource_version: Option<String>,
+        self_link: Option<String>,
+        uid: Option<String>,
+    }
+    Bare::deserialize(deserializer)
+}
+
+/// An object of any kind, of which only the metadata is kept, without labels, annotations and managed fields. Controllers that act on
+/// all kinds alike hold many of these at once.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct PartialObject {
@@ -137,7 +165,7 @@ pub struct PartialObject {
     pub api_version: String,
     #[serde(default)]
     pub kind: String,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "bare_metadata")]
     pub metadata: ObjectMeta,
 }
 

@@ -24,7 +24,7 @@ pub struct ListOptions {
     pub field_selector: String,
     /// Empty asks for the latest state.
     pub resource_version: String,
-    /// Zero means all.
+    /// The most objects of one page. With zero, the client reads all pages.
     pub limit: i64,
     pub continue_token: String,
 }

@@ -39,7 +39,17 @@ struct State<T> {
     metrics: Option<OfQueue>,
 }
 
-impl<T> State<T> {
+impl<T: Key> State<T> {
+    /// Frees the memory that a burst of delayed or failed keys took, once most of them are gone.
+    fn shrink_delayed(&mut self) {
+        let room = |entries: usize| ROOM_AT_REST.max(4 * entries);
+        if self.timers.capacity() > 2 * room(self.timers.len()) {
+            self.timers.shrink_to(room(self.timers.len()));
+        }
+        self.delayed.shrink_to(room(self.delayed.len()));
+        self.failures.shrink_to(room(self.failures.len()));
+    }
+
     fn push_ready(&mut self, key: T) {
         self.ready.push_back((key, Instant::now()));
         if let Some(metrics) = &self.metrics {
@@ -283,6 +293,7 @@ async fn move_due_keys<T: Key>(queue: &Weak<Shared<T>>) {
             if state.closed {
                 return;
             }
+            state.shrink_delayed();
             state.timers.peek().map(|Reverse(timer)| timer.due)
         };
         // Without a timer it still checks now and then whether the queue is gone.
@@ -323,6 +334,18 @@ mod tests {
         let state = queue.shared.state.lock();
         let rooms = [state.ready.capacity(), state.dirty.capacity()];
         assert!(rooms.iter().all(|room| *room < 2 * ROOM_AT_REST), "{rooms:?}");
+    }
+
+    #[tokio::test]
+    async fn the_room_that_delayed_keys_took_is_given_back() {
+        let queue = WorkQueue::new();
+        (0..10 * ROOM_AT_REST).for_each(|key| queue.add_after(key, Duration::from_millis(1)));
+        for _ in 0..10 * ROOM_AT_REST {
+            queue.get().await.unwrap();
+        }
+        let state = queue.shared.state.lock();
+        let rooms = [state.timers.capacity(), state.delayed.capacity()];
+        assert!(rooms.iter().all(|room| *room <= 2 * ROOM_AT_REST), "{rooms:?}");
     }
 
     #[tokio::test]

@@ -29,7 +29,12 @@ pub async fn follow_jobs(jobs: Informer<Job>, pods: Informer<Pod>, queue: WorkQu
         let gone = match event {
             Event::Applied { old: Some(old), new } if !counts(&new, old.uid()) => old,
             Event::Deleted(job) => job,
-            Event::Applied { .. } | Event::Resync => continue,
+            Event::Applied { .. } => continue,
+            Event::Resync => {
+                let tracked = pods.store();
+                tracked.values().filter(|pod| pod::is_tracked(pod)).for_each(|pod| offer(pod, &jobs, &queue));
+                continue;
+            }
         };
         for pod in pods.by_index(index::OWNER, gone.uid()).iter().filter(|pod| pod::is_tracked(pod)) {
             queue.add(pod.key());
@@ -38,13 +43,15 @@ pub async fn follow_jobs(jobs: Informer<Job>, pods: Informer<Pod>, queue: WorkQu
 }
 
 pub async fn follow_pods(pods: Informer<Pod>, jobs: Informer<Job>, queue: WorkQueue<ObjectKey>) {
-    let offer = |pod: &Pod| {
-        let is_there = |(job, uid): (ObjectKey, &str)| jobs.get_key(&job).is_some_and(|job| counts(&job, uid));
-        if !job_of(pod).is_some_and(is_there) {
-            queue.add(pod.key());
-        }
-    };
-    follow::present(&pods, pod::is_tracked, offer).await;
+    follow::present(&pods, pod::is_tracked, |pod| offer(pod, &jobs, &queue)).await;
+}
+
+/// Queues a pod unless its Job may still count it.
+fn offer(pod: &Pod, jobs: &Informer<Job>, queue: &WorkQueue<ObjectKey>) {
+    let is_there = |(job, uid): (ObjectKey, &str)| jobs.get_key(&job).is_some_and(|job| counts(&job, uid));
+    if !job_of(pod).is_some_and(is_there) {
+        queue.add(pod.key());
+    }
 }
 
 pub struct Orphans {

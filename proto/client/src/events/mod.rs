@@ -20,6 +20,8 @@ use correlator::{Correlator, Verdict};
 
 /// Events that wait to be sent; more are dropped.
 const QUEUE: usize = 1000;
+/// A longer message is cut, which bounds the queue in bytes. Messages may quote what users and their containers wrote.
+const MAX_MESSAGE_BYTES: usize = 8 << 10;
 const ATTEMPTS: u32 = 5;
 const FIRST_RETRY: Duration = Duration::from_millis(200);
 
@@ -81,8 +83,11 @@ impl EventRecorder {
         event_type: EventType,
         reason: &str,
         action: Option<&'static str>,
-        message: String,
+        mut message: String,
     ) {
+        if message.len() > MAX_MESSAGE_BYTES {
+            message = format!("{}...", &message[..message.floor_char_boundary(MAX_MESSAGE_BYTES - 3)]);
+        }
         let at = jiff::Timestamp::now();
         let recorded = Recorded { about: about.clone(), event_type, reason: reason.to_owned(), message, action, at };
         if self.sender.try_send(recorded).is_err() {

@@ -267,7 +267,7 @@ mod tests {
         pod.metadata.uid = Some(format!("uid-{name}"));
         pod.metadata.resource_version = Some(version.to_owned());
         pod.spec.get_or_insert_default().node_name = Some(node.to_owned());
-        hold(Arc::new(pod))
+        hold(pod, 0)
     }
 
     fn cache() -> Cache {

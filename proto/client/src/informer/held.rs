@@ -12,20 +12,32 @@ pub(super) trait AnyObject: Any + Send + Sync {
     fn uid(&self) -> &str;
 
     fn resource_version(&self) -> &str;
+
+    /// Returns the length of the JSON from which the object was decoded, which stands for its size in memory.
+    fn json_bytes(&self) -> usize;
 }
 
-/// The trait is implemented on `Arc<K>`, so that one downcast gives readers an `Arc` that they can clone.
-impl<K: Cached> AnyObject for Arc<K> {
+/// A decoded object. It has an `Arc` of its own, so that one downcast gives readers an `Arc` that they can clone.
+struct Decoded<K> {
+    object: Arc<K>,
+    json_bytes: usize,
+}
+
+impl<K: Cached> AnyObject for Decoded<K> {
     fn key(&self) -> ObjectKey {
-        K::key(self)
+        self.object.key()
     }
 
     fn uid(&self) -> &str {
-        K::uid(self)
+        self.object.uid()
     }
 
     fn resource_version(&self) -> &str {
-        K::resource_version(self)
+        self.object.resource_version()
+    }
+
+    fn json_bytes(&self) -> usize {
+        self.json_bytes
     }
 }
 
@@ -33,12 +45,12 @@ impl<K: Cached> AnyObject for Arc<K> {
 pub(super) type Held = Arc<dyn AnyObject>;
 
 /// Erases an object's type, so that the cache can hold it.
-pub(super) fn hold<K: Cached>(object: Arc<K>) -> Held {
-    Arc::new(object)
+pub(super) fn hold<K: Cached>(object: K, json_bytes: usize) -> Held {
+    Arc::new(Decoded { object: Arc::new(object), json_bytes })
 }
 
 /// Downcasts a cached object to its type. Panics if it is not a `K`.
 pub(super) fn typed<K: 'static>(held: &Held) -> &Arc<K> {
     let object: &dyn Any = &**held;
-    object.downcast_ref().expect("a cache holds objects of one type")
+    &object.downcast_ref::<Decoded<K>>().expect("a cache holds objects of one type").object
 }

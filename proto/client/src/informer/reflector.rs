@@ -27,6 +27,9 @@ const SILENCE_TIMEOUT: Duration = Duration::from_secs(300);
 /// The timeout of a watch that is opened to get a bookmark. Such a short watch gets one as soon as it has caught up, or
 /// at its end from servers of earlier releases.
 const BOOKMARK_WATCH_TIMEOUT: Duration = Duration::from_secs(1);
+/// A stream's receive buffer keeps the size of its largest message. After a larger one than this, the watch is opened again at its next
+/// bookmark, which frees the buffer. A process may have hundreds of watches.
+const MAX_KEPT_BUFFER_BYTES: usize = 64 << 10;
 
 /// Where the next watch starts.
 enum Position {
@@ -38,7 +41,7 @@ enum Position {
 
 /// Why a watch ended.
 enum Ending {
-    /// The server closed the stream normally.
+    /// The server closed the stream normally, or the client did to free its buffer.
     Closed,
     /// The server no longer has the history after the position.
     Expired,
@@ -84,7 +87,7 @@ pub(super) fn read<K: Cached>(transform: Option<fn(&mut K)>) -> Decoder {
         if let Some(transform) = transform {
             transform(&mut object);
         }
-        Ok(hold(Arc::new(object)))
+        Ok(hold(object, json.len()))
     })
 }
 
@@ -236,6 +239,7 @@ impl Reflector {
         }
         // These futures are reused across batches, because registering them again costs more than decoding a small object.
         let (mut silence, mut stopped) = (pin!(tokio::time::sleep(SILENCE_TIMEOUT)), pin!(self.shutdown.begun()));
+        let mut has_large_buffer = false;
         loop {
             // A watch that was opened to get a bookmark is not reopened before it has delivered something.
             let may_reopen = initial.is_none() && (timeout.is_none() || *progressed);
@@ -260,8 +264,14 @@ impl Reflector {
                     saved.written().await;
                 }
             }
+            has_large_buffer |= batch.iter().map(|event| event.object.len()).sum::<usize>() > MAX_KEPT_BUFFER_BYTES;
+            // The bookmark that ends the initial list is as old as the list, and the server may not resume from there.
+            let is_current = initial.is_none() && batch.last().is_some_and(|event| event.r#type() == Type::Bookmark);
             if let Some(ending) = self.handle_batch(batch, position, &mut initial) {
                 return ending;
+            }
+            if has_large_buffer && is_current {
+                return Ending::Closed;
             }
         }
     }

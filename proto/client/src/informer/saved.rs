@@ -106,7 +106,8 @@ impl Saved {
         for event in batch {
             let (key, content) = match decode::<PartialObject>(event, &object) {
                 Ok(Some(WatchEvent::Added(object) | WatchEvent::Modified(object))) => {
-                    (key_of(&object.metadata), Some(event.object.clone()))
+                    // The event is a slice of its whole batch, which a file that cannot be written would keep in memory.
+                    (key_of(&object.metadata), Some(Bytes::copy_from_slice(&event.object)))
                 }
                 Ok(Some(WatchEvent::Deleted(object))) => (key_of(&object.metadata), None),
                 Ok(Some(WatchEvent::Bookmark { initial_end: true, .. })) => {

@@ -1,7 +1,7 @@
 //! Changes on their way to one subscriber.
 //!
 //! A slow subscriber costs one entry for each object that changed since it last read: changes of one object join.
-//! The number of entries is limited; past the limit they are dropped and the subscriber is told to read the store.
+//! The entries are limited in number and in bytes; past a limit they are dropped and the subscriber is told to read the store.
 
 use std::collections::{HashMap, VecDeque};
 use std::marker::PhantomData;
@@ -16,6 +16,8 @@ use crate::workqueue::ROOM_AT_REST;
 
 /// How many objects may have undelivered changes. Beyond that, the subscriber gets [`Event::Resync`] instead.
 const MAX_PENDING: usize = 100_000;
+/// The same limit for the size of the outdated states that only a subscriber's queue keeps in memory, by the length of their JSON.
+const MAX_PENDING_BYTES: usize = 64 << 20;
 
 /// A change in an informer's cache, as a subscriber receives it.
 #[derive(Debug)]
@@ -54,10 +56,21 @@ struct Pending {
     last: Held,
 }
 
+impl Pending {
+    /// Returns the size of the states that the cache no longer has.
+    fn outdated_bytes(&self) -> usize {
+        let deleted = self.now.is_none().then_some(&self.last);
+        self.before.iter().chain(deleted).map(|object| object.json_bytes()).sum()
+    }
+}
+
 /// A subscriber's undelivered changes: one entry for each object, in the order of their first change.
+#[derive(Default)]
 struct Queue {
     order: VecDeque<ObjectKey>,
     pending: HashMap<ObjectKey, Pending>,
+    /// The sum of [`Pending::outdated_bytes`].
+    outdated_bytes: usize,
     resync: bool,
     closed: bool,
 }
@@ -88,8 +101,7 @@ impl Mailbox {
     }
 
     pub(super) fn new() -> Mailbox {
-        let queue = Queue { order: VecDeque::new(), pending: HashMap::new(), resync: false, closed: false };
-        Mailbox { filter: None, queue: Mutex::new(queue), notify: Notify::new() }
+        Mailbox { filter: None, queue: Mutex::default(), notify: Notify::new() }
     }
 
     pub(super) fn filtered(filter: Filter) -> Mailbox {
@@ -119,18 +131,19 @@ impl Mailbox {
 impl Queue {
     /// Queues a change, or merges it with the object's pending one. A full queue is cleared and marked for a resync.
     fn put(&mut self, key: &ObjectKey, old: Option<&Held>, now: Option<&Held>, last: &Held) {
+        if self.pending.len() >= MAX_PENDING || self.outdated_bytes > MAX_PENDING_BYTES {
+            *self = Queue { resync: true, closed: self.closed, ..Queue::default() };
+        }
         if let Some(pending) = self.pending.get_mut(key) {
+            self.outdated_bytes -= pending.outdated_bytes();
             pending.now = now.cloned();
             pending.last = last.clone();
+            self.outdated_bytes += pending.outdated_bytes();
             return;
-        }
-        if self.pending.len() >= MAX_PENDING {
-            self.order.clear();
-            self.pending.clear();
-            self.resync = true;
         }
         self.order.push_back(key.clone());
         let pending = Pending { before: old.cloned(), now: now.cloned(), last: last.clone() };
+        self.outdated_bytes += pending.outdated_bytes();
         self.pending.insert(key.clone(), pending);
     }
 
@@ -159,6 +172,7 @@ impl Queue {
                 }
             }
         }
+        self.outdated_bytes = 0;
         self.order.shrink_to(ROOM_AT_REST);
         self.pending.shrink_to(ROOM_AT_REST);
     }
@@ -226,7 +240,7 @@ mod tests {
         let mut object = ConfigMap::default();
         object.metadata.name = Some(name.to_owned());
         object.metadata.uid = Some(uid.to_owned());
-        hold(Arc::new(object))
+        hold(object, 1 << 20)
     }
 
     #[test]
@@ -251,6 +265,21 @@ mod tests {
         let mut subscription = Subscription::<ConfigMap>::new(mailbox);
         let events = subscription.take_ready();
         assert!(matches!(&events[..], [Event::Resync, Event::Applied { .. }]));
+    }
+
+    #[test]
+    fn a_slow_subscriber_does_not_keep_many_large_deleted_objects_in_memory() {
+        let mailbox = Arc::new(Mailbox::new());
+        let mut deleted = Vec::new();
+        for number in 0..1000 {
+            let large = object(&number.to_string(), "1");
+            mailbox.applied(&large.key(), None, &large);
+            mailbox.deleted(&large.key(), &large, &large);
+            deleted.push(Arc::downgrade(&large));
+        }
+        let kept_bytes: usize = deleted.iter().filter_map(|object| Some(object.upgrade()?.json_bytes())).sum();
+        assert!(kept_bytes <= MAX_PENDING_BYTES + (1 << 20), "{kept_bytes}");
+        assert!(matches!(Subscription::<ConfigMap>::new(mailbox).take_ready()[0], Event::Resync));
     }
 
     #[tokio::test]

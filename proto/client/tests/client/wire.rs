@@ -5,12 +5,16 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Waker};
+use std::time::Duration;
 
 use bytes::Bytes;
 use k8s_openapi::api::core::v1::ConfigMap;
+use keelson_client::events::EventRecorder;
 use keelson_client::informer::{Event, Informer, InformerOptions};
 use keelson_client::newer::DeviceTaintRule;
-use keelson_client::{Client, ClientOptions, LeaderGuard, WatchOptions};
+use keelson_client::{
+    Client, ClientOptions, LeaderGuard, ListOptions, PartialObject, Resource, WatchOptions, reference,
+};
 use keelson_process::Shutdown;
 use keelson_wire::api::api_server::{Api, ApiServer};
 use keelson_wire::api::watch_event::Type;
@@ -143,6 +147,62 @@ async fn an_informer_follows_resumes_and_starts_over() {
     assert_eq!(describe(subscription.next().await), "added c 11");
     shutdown.begin();
     assert_eq!(describe(subscription.next().await), "end");
+}
+
+#[tokio::test]
+async fn a_watch_that_has_had_a_large_message_is_opened_again_at_its_next_bookmark() {
+    let (sender, mut watches) = mpsc::unbounded_channel();
+    let address = serve(Script { watches: Some(sender), ..Script::default() }).await;
+    let client = client(&[format!("http://{address}")]);
+    let _informer = Informer::<ConfigMap>::start(&client, InformerOptions::default(), &Shutdown::new());
+    let mut large = config_map("a", "1");
+    large["data"] = json!({"k": "v".repeat(1 << 20)});
+
+    let (_, events) = watches.recv().await.unwrap();
+    events.send(response(vec![(Type::Added, large), bookmark("5", true)])).await.unwrap();
+    events.send(response(vec![bookmark("9", false)])).await.unwrap();
+    let (request, _events) = tokio::time::timeout(Duration::from_secs(20), watches.recv()).await.unwrap().unwrap();
+    assert!(!request.send_initial_events);
+    assert_eq!(request.options.unwrap().resource_version, "9");
+}
+
+#[tokio::test]
+async fn a_whole_list_is_read_in_pages_and_a_partial_object_keeps_nothing_large() {
+    let script = Script::default();
+    let page = |name: &str, token: &str| {
+        let mut object = config_map(name, "1");
+        object["metadata"]["annotations"] = json!({"last-applied": "{}"});
+        response_with(200, json!({"metadata": {"resourceVersion": "7", "continue": token}, "items": [object]}))
+    };
+    script.responses.lock().unwrap().extend([page("a", "after-a"), page("b", "after-b"), page("c", "")]);
+    let client = client(&[format!("http://{}", serve(script.clone()).await)]);
+    let api = client.resource::<PartialObject>(&Resource::of::<ConfigMap>(), "ns");
+
+    let options = ListOptions { resource_version: "0".to_owned(), ..ListOptions::default() };
+    let list = api.list(&options).await.unwrap();
+    assert_eq!(Vec::from_iter(list.items.iter().filter_map(|item| item.metadata.name.clone())), ["a", "b", "c"]);
+    assert!(
+        list.items.iter().all(|item| item.metadata.annotations.is_none() && item.metadata.managed_fields.is_none())
+    );
+    let calls = script.calls.lock().unwrap();
+    let asked = calls.iter().filter_map(|call| call.options.as_ref());
+    let asked = Vec::from_iter(asked.map(|it| (it.limit, &*it.resource_version, &*it.continue_token)));
+    assert_eq!(asked, [(500, "0", ""), (500, "", "after-a"), (500, "", "after-b")]);
+}
+
+#[tokio::test]
+async fn the_long_message_of_an_event_is_cut() {
+    let script = Script::default();
+    let client = client(&[format!("http://{}", serve(script.clone()).await)]);
+    let recorder = EventRecorder::new(&client, "tester", "", &Shutdown::new());
+    recorder.warning(&reference(&ConfigMap::default()), "Failed", "ä".repeat(1 << 20));
+    let sent_bytes = loop {
+        if let Some(call) = script.calls.lock().unwrap().first() {
+            break call.body.len();
+        }
+        tokio::task::yield_now().await;
+    };
+    assert!(sent_bytes < 10 << 10, "{sent_bytes}");
 }
 
 #[tokio::test]
