@@ -1,4 +1,5 @@
-//! What has to be done now and then: checkpoints, compactions that were asked for and those that were not, alarms.
+//! What has to be done now and then: checkpoints, compactions that were asked for and those that were not, the
+//! release of memory and disk space, alarms.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -12,6 +13,7 @@ use keelson_wire::raft as wire;
 use keelson_wire::raft::command::Change;
 use tokio::time::Instant;
 
+use crate::defragmentation::AutoDefragmentation;
 use crate::raft::{Consensus, off_thread};
 
 /// However few they are, they are checkpointed after this time. Each writes all the history that is not compacted yet, which is
@@ -21,6 +23,13 @@ const CHECKPOINT_EVERY: Duration = Duration::from_secs(7_200);
 const JOINT_GRACE: Duration = Duration::from_secs(2);
 /// Steps of a compaction in one turn.
 const COMPACT_STEPS: usize = 64;
+/// A turn also ends once it has removed this much, so that a compaction of large values delays no other duty for long.
+const COMPACT_BYTES: u64 = 64 << 20;
+/// A log whose files are larger than this is cut down to [`KEPT_LOG_BYTES`], however few entries it has.
+const MAX_LOG_BYTES: u64 = 128 << 20;
+const KEPT_LOG_BYTES: u64 = 64 << 20;
+/// A log entry stays in memory for between one and two of these, unless newer ones displace it.
+const LOG_CACHE_INTERVAL: Duration = Duration::from_secs(60);
 
 /// What is compacted without being asked for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -97,7 +106,10 @@ impl Checkpoints {
 pub struct Housekeeper {
     consensus: Arc<Consensus>,
     auto_compaction: AutoCompaction,
+    auto_defragmentation: AutoDefragmentation,
     checkpoints: Checkpoints,
+    /// When old entries were last evicted from the log's cache, and what was applied then.
+    last_eviction: (Instant, u64),
     /// What was applied when the database was last found on the disk.
     present_at: u64,
     /// Since when this member has led with a change of the voters half done.
@@ -114,7 +126,9 @@ impl Housekeeper {
         Self {
             consensus,
             auto_compaction: AutoCompaction::new(retention),
+            auto_defragmentation: AutoDefragmentation::new(Instant::now()),
             checkpoints,
+            last_eviction: (Instant::now(), begun),
             present_at: begun,
             joint_since: None,
         }
@@ -128,6 +142,49 @@ impl Housekeeper {
         Ok(())
     }
 
+    /// Bounds the log's files in bytes. It waits while a snapshot is sent, whose receiver needs the entries after it. The quota
+    /// bounds the log meanwhile, because compactions wait too.
+    async fn limit_log(&self) -> Result<(), BoxError> {
+        let log = self.consensus.log();
+        if log.last_beyond(MAX_LOG_BYTES).is_none() || self.consensus.machine().is_pinned() {
+            return Ok(());
+        }
+        let Some(last) = log.last_beyond(KEPT_LOG_BYTES) else { return Ok(()) };
+        if self.consensus.checkpointed() < last {
+            self.consensus.checkpoint().await?;
+        }
+        Ok(self.consensus.purge_log(last).await?)
+    }
+
+    /// Frees the cached log entries and changes that are too old to be asked for.
+    fn expire_caches(&mut self) {
+        let machine = self.consensus.machine();
+        machine.hub().forget_before(machine.compacted());
+        let (evicted, applied_then) = self.last_eviction;
+        if evicted.elapsed() >= LOG_CACHE_INTERVAL {
+            self.consensus.log().evict(applied_then);
+            self.last_eviction = (Instant::now(), machine.applied_index());
+        }
+    }
+
+    /// Gives back the disk space and the memory of a database that has been emptied. The copy needs some room on the disk.
+    async fn defragment(&mut self) -> Result<(), BoxError> {
+        let machine = self.consensus.machine().clone();
+        let is_due = {
+            let state = machine.state();
+            let file_bytes = || state.storage.size_on_disk().unwrap_or(0);
+            self.auto_defragmentation.is_due(Instant::now(), state.live_bytes, file_bytes)
+        };
+        if !is_due || machine.is_pinned() || self.consensus.log().progress().low_space.load(Ordering::Acquire) {
+            return Ok(());
+        }
+        match off_thread::run(move || machine.defragment()).await? {
+            Ok(()) => tracing::info!("defragmented the database, which was almost empty"),
+            Err(error) => tracing::warn!(%error, "cannot defragment the database"),
+        }
+        Ok(())
+    }
+
     async fn compact(&mut self) -> Result<(), BoxError> {
         let machine = self.consensus.machine().clone();
         let has_changed = std::mem::replace(&mut self.present_at, machine.applied_index()) != self.present_at;
@@ -135,8 +192,10 @@ impl Housekeeper {
             if has_changed {
                 machine.check_presence();
             }
+            let live_bytes = || machine.space(AlarmType::Nospace as i32).1;
+            let before = live_bytes();
             for _ in 0..COMPACT_STEPS {
-                if !machine.compact_step()? {
+                if !machine.compact_step()? || before.saturating_sub(live_bytes()) >= COMPACT_BYTES {
                     break;
                 }
             }
@@ -201,7 +260,10 @@ impl Actor for Housekeeper {
 
     async fn handle(&mut self, (): ()) -> Result<(), BoxError> {
         self.checkpoint().await?;
+        self.limit_log().await?;
         self.compact().await?;
+        self.expire_caches();
+        self.defragment().await?;
         self.watch_space().await;
         self.lift_orphaned_alarms().await;
         self.finish_change_of_voters().await;

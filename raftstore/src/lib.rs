@@ -7,6 +7,7 @@
 mod backup;
 pub mod bootstrap;
 mod command_line;
+mod defragmentation;
 pub mod disk;
 mod failpoints;
 mod housekeeping;

@@ -109,7 +109,3 @@ impl From<Rejection> for wire::Refusal {
         Self { code: rejection.code() as i32, message: rejection.to_string() }
     }
 }
-
-// Its name in earlier releases.
-#[doc(hidden)]
-pub use Rejection as Refusal;

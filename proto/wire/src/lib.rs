@@ -7,6 +7,8 @@
 
 pub mod codec;
 pub mod line;
+pub mod paging;
+pub mod pipeline;
 
 /// The API server's gRPC listener.
 pub mod api {
@@ -24,19 +26,16 @@ pub mod node {
 }
 
 /// Internal to Keelson: how backups reach a node's volumes.
-#[doc(hidden)]
 pub mod volumes {
     tonic::include_proto!("keelson.volumes.v1");
 }
 
 /// Internal to Keelson: the promises under which fenced pods run.
-#[doc(hidden)]
 pub mod promises {
     tonic::include_proto!("keelson.promises.v1");
 }
 
 /// Internal to Keelson: what a node has lately seen go wrong.
-#[doc(hidden)]
 pub mod observation {
     tonic::include_proto!("keelson.observation.v1");
 
@@ -49,13 +48,11 @@ pub mod observation {
 }
 
 /// Internal to Keelson: probes of the network between machines.
-#[doc(hidden)]
 pub mod paths {
     tonic::include_proto!("keelson.paths.v1");
 }
 
 /// Metadata of a call of PortForward, once for each address of the pod: connections go there, and not to its loopback.
-#[doc(hidden)]
 pub const POD_ADDRESS: &str = "keelson-pod-address";
 
 /// etcd's v3 API, which raftstore serves.
@@ -74,11 +71,9 @@ pub const RENEWAL: &str = "keelson.dev/renewal";
 pub const RENEWED_PREFIXES: [&str; 2] = ["/registry/leases/kube-node-lease/", "/registry/leases/kube-system/"];
 /// Internal to Keelson. As [`RENEWAL`], for a write that a store which is out of space still takes, because it is needed to free
 /// space or to keep the cluster safe.
-#[doc(hidden)]
 pub const ESSENTIAL: &str = "keelson.dev/essential";
 
 /// Internal to Keelson. A witness advertises its client URLs with this prefix, so that no API server takes them for endpoints.
-#[doc(hidden)]
 pub const WITNESS_SCHEME: &str = "witness+";
 
 /// The records and events of etcd's v3 API.
@@ -87,7 +82,6 @@ pub mod mvccpb {
 }
 
 pub use keelson::raft::v1 as raft;
-#[doc(hidden)]
 pub use keelson::repair::v1 as repair;
 pub use keelson::store::v1 as store;
 

@@ -20,17 +20,23 @@ use tokio_util::codec::{Decoder, Encoder};
 pub const PREFACE: &[u8; 18] = b"KEELSON PIPELINE 1";
 
 const LENGTH_BYTES: usize = 4;
+/// A buffer that has held a message of this size is replaced afterwards, so that a connection does not keep its memory.
+const LARGE_MESSAGE: usize = 256 << 10;
+/// The capacity of the replacement, which is tokio's initial one.
+const NEW_BUFFER: usize = 8 << 10;
 
 /// Messages of one type in each direction.
 pub struct Messages<Sent, Received> {
     largest: usize,
+    /// Whether the write buffer has grown for a large message.
+    has_sent_large: bool,
     types: PhantomData<fn(Sent) -> Received>,
 }
 
 impl<Sent, Received> Messages<Sent, Received> {
     /// A message that comes may have up to `largest` bytes.
     pub fn up_to(largest: usize) -> Self {
-        Self { largest, types: PhantomData }
+        Self { largest, has_sent_large: false, types: PhantomData }
     }
 }
 
@@ -40,6 +46,12 @@ impl<Sent: Message, Received> Encoder<Sent> for Messages<Sent, Received> {
     fn encode(&mut self, message: Sent, into: &mut BytesMut) -> io::Result<()> {
         let length = message.encoded_len();
         let told = u32::try_from(length).map_err(|_| io::Error::other("a message is larger than 4 GiB"))?;
+        if length >= LARGE_MESSAGE {
+            self.has_sent_large = true;
+        } else if self.has_sent_large && into.is_empty() {
+            self.has_sent_large = false;
+            *into = BytesMut::with_capacity(NEW_BUFFER);
+        }
         into.reserve(LENGTH_BYTES + length);
         into.put_u32(told);
         message.encode(into).map_err(io::Error::other)
@@ -64,6 +76,10 @@ impl<Sent, Received: Message + Default> Decoder for Messages<Sent, Received> {
         }
         from.advance(LENGTH_BYTES);
         let message = Received::decode(from.split_to(length).freeze());
+        if length >= LARGE_MESSAGE {
+            let rest = std::mem::replace(from, BytesMut::with_capacity(NEW_BUFFER));
+            from.extend_from_slice(&rest);
+        }
         message.map(Some).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
     }
 }
@@ -94,5 +110,17 @@ mod tests {
         assert_eq!(error.to_string(), "a message of 65 bytes, and 64 are allowed");
         let mut broken = BytesMut::from(&[0, 0, 0, 1, 0xff][..]);
         assert_eq!(line.decode(&mut broken).expect_err("no message").kind(), io::ErrorKind::InvalidData);
+    }
+
+    #[test]
+    fn buffers_shrink_after_a_large_message() {
+        let call = Call { traceparent: "x".repeat(1 << 20), ..Default::default() };
+        let (mut line, mut sent) = (Requests::up_to(2 << 20), BytesMut::new());
+        line.encode(PipelineRequest { calls: vec![call] }, &mut sent).expect("a large one");
+        let mut received = sent.clone();
+        line.decode(&mut received).expect("well-formed").expect("whole");
+        sent.clear();
+        line.encode(PipelineRequest::default(), &mut sent).expect("a small one");
+        assert!(!sent.try_reclaim(LARGE_MESSAGE) && !received.try_reclaim(LARGE_MESSAGE));
     }
 }

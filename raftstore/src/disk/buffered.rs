@@ -25,6 +25,8 @@ const TRICKLE_FULL: usize = 1 << 20;
 const TRICKLE: Duration = Duration::from_secs(30);
 /// Bytes at which a writer waits for the thread: memory has a bound.
 const TOO_FULL: usize = 8 << 20;
+/// The size of removed values at which a buffer is written. sled holds several times as much until the batch has ended.
+const REMOVALS_FULL: usize = 1 << 20;
 
 type Changes = BTreeMap<Vec<u8>, Option<Bytes>>;
 
@@ -46,6 +48,8 @@ struct Shared<Inner> {
 struct Buffers {
     open: Changes,
     open_bytes: usize,
+    /// The size of the large values that `open` removes from the database.
+    removed_bytes: usize,
     /// Since when the oldest change in `open` waits.
     since: Option<Instant>,
     is_full: bool,
@@ -111,7 +115,7 @@ impl<Inner: Storage> Shared<Inner> {
     fn write_out(&self, buffers: &mut MutexGuard<'_, Buffers>) {
         let changes = Arc::new(std::mem::take(&mut buffers.open));
         buffers.leaving = changes.clone();
-        (buffers.open_bytes, buffers.since, buffers.is_full) = (0, None, false);
+        (buffers.open_bytes, buffers.removed_bytes, buffers.since, buffers.is_full) = (0, 0, None, false);
         // Whoever found the buffer too full has room now, not only when the disk has all of it.
         self.progress.notify_all();
         let outcome = MutexGuard::unlocked(buffers, || {
@@ -167,6 +171,12 @@ impl<Inner: Storage> Storage for Buffered<Inner> {
             self.shared.progress.wait(&mut buffers);
             buffers.failure()?;
         }
+        for (key, value_bytes) in batch.large_removals {
+            // A record that is still in the buffer never reaches the database.
+            if !buffers.open.contains_key(&key) {
+                buffers.removed_bytes += value_bytes;
+            }
+        }
         for (key, value) in batch.changes {
             let key_bytes = key.len();
             let bytes = |value: &Option<Bytes>| key_bytes + value.as_ref().map_or(0, Bytes::len);
@@ -175,7 +185,8 @@ impl<Inner: Storage> Storage for Buffered<Inner> {
             buffers.open_bytes -= replaced.as_ref().map_or(0, bytes);
         }
         let is_trickle = buffers.since.get_or_insert_with(Instant::now).elapsed() > TRICKLE;
-        if buffers.open_bytes >= if is_trickle { TRICKLE_FULL } else { FULL } {
+        let full = if is_trickle { TRICKLE_FULL } else { FULL };
+        if buffers.open_bytes >= full || buffers.removed_bytes >= REMOVALS_FULL {
             buffers.is_full = true;
             self.shared.work.notify_one();
         }
@@ -193,6 +204,15 @@ impl<Inner: Storage> Storage for Buffered<Inner> {
             buffers.failure()?;
         }
         self.shared.inner.sync()
+    }
+
+    fn wait_for_removals(&self) -> Result<()> {
+        let mut buffers = self.shared.buffers.lock();
+        while buffers.removed_bytes >= REMOVALS_FULL {
+            buffers.failure()?;
+            self.shared.progress.wait(&mut buffers);
+        }
+        Ok(())
     }
 
     fn size_on_disk(&self) -> Result<u64> {
@@ -380,5 +400,17 @@ mod tests {
         assert!(storage.write(batch(&[("b", "1")], &[])).is_err());
         assert!(storage.sync().is_err());
         assert_eq!(storage.get(b"a").expect("read").as_deref(), Some(&b"1"[..]), "readers keep what they had");
+    }
+
+    #[test]
+    fn a_removal_counts_as_the_value_that_it_removes() {
+        let storage = Buffered::new(Slow::default()).expect("a buffer");
+        storage.write(batch(&[("a", &"v".repeat(REMOVALS_FULL))], &[])).expect("written");
+        storage.sync().expect("synced");
+        let mut removal = Batch::default();
+        removal.remove_sized(b"a".to_vec(), REMOVALS_FULL);
+        storage.write(removal).expect("removed");
+        storage.wait_for_removals().expect("no failure");
+        assert!(storage.shared.buffers.lock().open.is_empty(), "the removal is on its way without a sync");
     }
 }

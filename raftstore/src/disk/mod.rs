@@ -83,7 +83,12 @@ pub type Result<T> = std::result::Result<T, Error>;
 #[derive(Default)]
 pub struct Batch {
     changes: Vec<(Vec<u8>, Option<Bytes>)>,
+    /// The sizes of the values of large records that are removed, with their keys.
+    large_removals: Vec<(Vec<u8>, usize)>,
 }
+
+/// A removal of a smaller record costs the engine no more than any other change.
+const LARGE_RECORD_BYTES: usize = 4 << 10;
 
 impl Batch {
     pub fn put(&mut self, key: impl Into<Vec<u8>>, value: impl Into<Bytes>) {
@@ -94,8 +99,17 @@ impl Batch {
         self.changes.push((key.into(), None));
     }
 
+    /// Removes a record whose value is known to have `value_bytes`. The engine needs memory for all that a batch removes.
+    pub fn remove_sized(&mut self, key: Vec<u8>, value_bytes: usize) {
+        if value_bytes >= LARGE_RECORD_BYTES {
+            self.large_removals.push((key.clone(), value_bytes));
+        }
+        self.remove(key);
+    }
+
     pub(crate) fn append(&mut self, other: Self) {
         self.changes.extend(other.changes);
+        self.large_removals.extend(other.large_removals);
     }
 
     pub fn is_empty(&self) -> bool {
@@ -104,6 +118,38 @@ impl Batch {
 
     pub fn len(&self) -> usize {
         self.changes.len()
+    }
+}
+
+/// Writes any number of records into a database that is being filled, in batches of a bounded size.
+pub struct Filler<'a> {
+    storage: &'a dyn Storage,
+    batch: Batch,
+    bytes: usize,
+}
+
+impl<'a> Filler<'a> {
+    const MAX_RECORDS: usize = 256;
+    const MAX_BYTES: usize = 1 << 20;
+
+    pub fn new(storage: &'a dyn Storage) -> Self {
+        Self { storage, batch: Batch::default(), bytes: 0 }
+    }
+
+    pub fn put(&mut self, key: Vec<u8>, value: Bytes) -> Result<()> {
+        self.bytes += value.len();
+        self.batch.put(key, value);
+        if self.batch.len() < Self::MAX_RECORDS && self.bytes < Self::MAX_BYTES {
+            return Ok(());
+        }
+        self.bytes = 0;
+        self.storage.write(std::mem::take(&mut self.batch))
+    }
+
+    /// Writes the last batch, and syncs the database.
+    pub fn finish(self) -> Result<()> {
+        self.storage.write(self.batch)?;
+        self.storage.sync()
     }
 }
 
@@ -121,6 +167,12 @@ pub trait Storage: Send + Sync + 'static {
 
     /// Returns when all that was written before is on the disk.
     fn sync(&self) -> Result<()>;
+
+    /// Blocks while a buffer holds as many large removals as one batch of the engine should have. [`write`](Self::write) does
+    /// not wait for that, because clients wait for it. So a compaction calls this before each step.
+    fn wait_for_removals(&self) -> Result<()> {
+        Ok(())
+    }
 
     fn size_on_disk(&self) -> Result<u64>;
 }

@@ -61,6 +61,10 @@ impl Storage for Monitored {
         self.storage.sync()
     }
 
+    fn wait_for_removals(&self) -> Result<()> {
+        self.storage.wait_for_removals()
+    }
+
     fn size_on_disk(&self) -> Result<u64> {
         self.storage.size_on_disk()
     }

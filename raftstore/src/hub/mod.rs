@@ -160,6 +160,14 @@ impl Hub {
         }
     }
 
+    /// Drops the changes before the compacted revision, which no watch can ask for any more.
+    pub fn forget_before(&self, compacted: i64) {
+        let mut inner = self.inner.lock();
+        while let Some((_, weight)) = inner.ring.pop_front_if(|(change, _)| change.revision < compacted) {
+            inner.bytes -= weight;
+        }
+    }
+
     /// Whether these changes are one of one key that was asked for by a client that knows of it from the response. Such clients
     /// know only of what is alone: after a moment of silence, with no other transaction under way. A second API server at this
     /// store, which is here only while its own is gone, hears of it as late.
@@ -275,6 +283,8 @@ mod tests {
         assert!(matches!(hub.take(6, 100), Taken::Changes(changes) if changes.len() == 2));
         assert!(matches!(hub.take(5, 100), Taken::NotHere), "revision 5 was there before the ring");
         assert!(matches!(hub.take(8, 100), Taken::NotHere));
+        hub.forget_before(7);
+        assert!(matches!((hub.take(6, 100), hub.take(7, 100)), (Taken::NotHere, Taken::Changes(_))));
     }
 
     #[tokio::test(start_paused = true)]

@@ -76,6 +76,23 @@ impl Index {
         found.map(|(first, location)| (*first, location.clone()))
     }
 
+    /// Returns the index of the last entry that lies before the newest segments that have `bytes` together.
+    pub fn last_beyond(&self, bytes: u64) -> Option<u64> {
+        let mut newer_bytes = 0;
+        let newest = self.segments.iter().rev().take_while(|segment| {
+            let is_needed = newer_bytes < bytes;
+            newer_bytes += segment.size;
+            is_needed
+        });
+        let newest: Vec<&Arc<Segment>> = newest.collect();
+        if newest.len() == self.segments.len() {
+            return None;
+        }
+        let is_older = |location: &Location| !newest.iter().any(|segment| Arc::ptr_eq(segment, &location.segment));
+        let (first, location) = self.runs.iter().take_while(|(_, location)| is_older(location)).last()?;
+        Some(first + location.count - 1)
+    }
+
     /// Removes and returns the oldest segment if it holds no live entry. The newest segment always stays.
     pub fn take_unused(&mut self) -> Option<Arc<Segment>> {
         let oldest = self.segments.front()?;

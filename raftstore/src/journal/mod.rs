@@ -251,6 +251,11 @@ impl Reader {
         Ok(found)
     }
 
+    /// Returns the index up to which entries must be purged for the files to shrink to about `bytes`, if they are larger.
+    pub fn last_beyond(&self, bytes: u64) -> Option<u64> {
+        self.index.read().last_beyond(bytes)
+    }
+
     /// The log's last entry.
     pub fn last(&self) -> Result<Option<wire::Entry>> {
         let Some((index, first, location)) = self.index.read().last() else { return Ok(None) };
@@ -271,6 +276,10 @@ impl Reader {
         let frame = JournalFrame::decode(payload)?;
         let run = frame.runs.into_iter().find(|run| run.first == first);
         let mut encoded = run.ok_or(self.damaged("a frame lacks its entries"))?.entries;
+        // The entries are slices of this buffer, and must not keep a much larger frame in memory.
+        if encoded.len() < location.size / 2 {
+            encoded = bytes::Bytes::copy_from_slice(&encoded);
+        }
         let mut entries = Vec::new();
         while !encoded.is_empty() {
             entries.push(wire::Entry::decode_length_delimited(&mut encoded)?);

@@ -12,6 +12,8 @@ use futures::stream::FuturesUnordered;
 use futures::{Sink, SinkExt as _, Stream, StreamExt as _};
 use keelson_process::{Eagerness, Shutdown};
 use keelson_wire::line;
+use keelson_wire::paging::MAX_RESPONSE_BYTES;
+use keelson_wire::pipeline::{BATCH_BYTES, MAX_BYTES_IN_FLIGHT, MAX_CALLS_IN_FLIGHT, MAX_MESSAGE_BYTES};
 use keelson_wire::store::answer::Response as Answered;
 use keelson_wire::store::call::Request as Asked;
 use keelson_wire::store::{Answer, Call, Failure, PipelineRequest, PipelineResponse, ReadIndexResponse, store_server};
@@ -21,18 +23,19 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::codec::Framed;
 use tokio_util::sync::{PollSendError, PollSender};
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Code, Request, Response, Status, Streaming};
 use tracing::Instrument as _;
 
 use super::Requests;
 use super::socket::HANDSHAKE_TIMEOUT;
 use crate::metrics::{Metered, unary};
 
-/// Calls of one stream that are under way.
-const MAX_IN_FLIGHT: usize = 4096;
-/// Responses in one message, in bytes; and what a client may put into one message beyond its largest request.
-pub const MAX_BATCH_BYTES: usize = 1 << 20;
+/// The most responses in one message.
 const MAX_BATCH: usize = 256;
+/// The largest answer that is sent. With the others of its message, it is still within what a client accepts.
+const MAX_ANSWER_BYTES: usize = MAX_RESPONSE_BYTES - 2 * BATCH_BYTES;
+/// The messages of answers that wait for a client's HTTP/2 window.
+const MAX_WAITING_MESSAGES: usize = 4;
 /// A client that asks one thing after the other has the next call here within this time.
 const NEXT_CALL: Duration = Duration::from_micros(150);
 
@@ -46,14 +49,14 @@ impl Pipeline {
     }
 }
 
-/// Like [`respond`], as a span of the caller's trace if there is one.
-async fn respond_traced(requests: Arc<Requests>, call: Call) -> Answer {
+/// Like [`respond`], as a span of the caller's trace if there is one. It passes the call's size through.
+async fn respond_traced(requests: Arc<Requests>, call: Call, call_bytes: usize) -> (Answer, usize) {
     if call.traceparent.is_empty() {
-        return respond(requests, call).await;
+        return (respond(requests, call).await, call_bytes);
     }
     let span = keelson_process::traced!("raft commit");
     keelson_process::telemetry::set_parent(&span, &call.traceparent);
-    respond(requests, call).instrument(span).await
+    (respond(requests, call).instrument(span).await, call_bytes)
 }
 
 async fn respond(requests: Arc<Requests>, call: Call) -> Answer {
@@ -74,13 +77,26 @@ async fn respond(requests: Arc<Requests>, call: Call) -> Answer {
         None => Err(Status::unimplemented("this version does not know the request")),
     };
     let response = outcome.unwrap_or_else(|status| {
-        Answered::Failure(Failure { code: status.code() as i32, message: status.message().to_owned() })
+        Answered::Failure(Failure { code: status.code() as i32, message: requests.explain(&status) })
     });
     Answer { id: call.id, response: Some(response) }
 }
 
+/// Returns the size of an answer. One that would end the stream for all calls is first replaced by a failure.
+fn fit(answer: &mut Answer) -> usize {
+    let bytes = answer.encoded_len();
+    if bytes <= MAX_ANSWER_BYTES {
+        return bytes;
+    }
+    let message =
+        format!("the response has {bytes} bytes, and the limit is {MAX_ANSWER_BYTES}: read the range in pages");
+    answer.response = Some(Answered::Failure(Failure { code: Code::OutOfRange as i32, message }));
+    answer.encoded_len()
+}
+
 enum Next<Failed> {
-    Answered(Answer),
+    /// An answer, with the size of its call.
+    Answered((Answer, usize)),
     Asked(Option<Result<PipelineRequest, Failed>>),
 }
 
@@ -92,38 +108,44 @@ async fn converse<Failed>(
 ) {
     let (mut incoming, mut outgoing) = (pin!(incoming), pin!(outgoing));
     let mut running = FuturesUnordered::new();
+    let mut running_bytes = 0;
     let mut open = true;
     let asking = Eagerness::new(NEXT_CALL);
     while open || !running.is_empty() {
         let is_idle = running.is_empty();
+        let has_room = running.len() < MAX_CALLS_IN_FLIGHT && running_bytes < MAX_BYTES_IN_FLIGHT;
         let next = async {
             tokio::select! {
                 biased;
                 Some(first) = running.next(), if !running.is_empty() => Next::Answered(first),
-                message = incoming.next(), if open && running.len() < MAX_IN_FLIGHT => Next::Asked(message),
+                message = incoming.next(), if open && has_room => Next::Asked(message),
             }
         };
         // What is under way waits for the disk, and whoever brings it needs the CPU.
         let next = if is_idle { asking.wait(next).await } else { next.await };
         match next {
-            Next::Answered(first) => {
-                let mut bytes = first.encoded_len();
+            Next::Answered((mut first, call_bytes)) => {
+                running_bytes -= call_bytes;
+                let mut bytes = fit(&mut first);
                 let mut answers = vec![first];
-                while bytes < MAX_BATCH_BYTES && answers.len() < MAX_BATCH {
-                    match futures::FutureExt::now_or_never(running.next()) {
-                        Some(Some(respond)) => {
-                            bytes += respond.encoded_len();
-                            answers.push(respond);
-                        }
-                        _ => break,
-                    }
+                while bytes < BATCH_BYTES
+                    && answers.len() < MAX_BATCH
+                    && let Some(Some((mut answer, call_bytes))) = futures::FutureExt::now_or_never(running.next())
+                {
+                    running_bytes -= call_bytes;
+                    bytes += fit(&mut answer);
+                    answers.push(answer);
                 }
                 if outgoing.send(PipelineResponse { answers }).await.is_err() {
                     return;
                 }
             }
             Next::Asked(Some(Ok(request))) => {
-                running.extend(request.calls.into_iter().map(|call| respond_traced(requests.clone(), call)));
+                for call in request.calls {
+                    let call_bytes = call.encoded_len();
+                    running_bytes += call_bytes;
+                    running.push(respond_traced(requests.clone(), call, call_bytes));
+                }
             }
             Next::Asked(None | Some(Err(_))) => open = false,
         }
@@ -132,12 +154,7 @@ async fn converse<Failed>(
 
 /// The same without HTTP/2 ([`line`]), until the client has ended it or the shutdown begins: then what is under way is
 /// still served.
-pub async fn serve_line(
-    requests: Arc<Requests>,
-    mut stream: impl AsyncRead + AsyncWrite + Unpin,
-    largest: usize,
-    shutdown: Shutdown,
-) {
+pub async fn serve_line(requests: Arc<Requests>, mut stream: impl AsyncRead + AsyncWrite + Unpin, shutdown: Shutdown) {
     let mut preface = [0; line::PREFACE.len()];
     let greeting = async {
         stream.read_exact(&mut preface).await?;
@@ -151,7 +168,8 @@ pub async fn serve_line(
         tracing::info!(%error, "a client speaks an unknown protocol");
         return;
     }
-    let (outgoing, incoming) = Framed::new(Metered::new(stream, true), line::Messages::up_to(largest)).split();
+    let (outgoing, incoming) =
+        Framed::new(Metered::new(stream, true), line::Messages::up_to(MAX_MESSAGE_BYTES)).split();
     converse(requests, incoming.take_until(shutdown.begun()), outgoing).await;
 }
 
@@ -163,7 +181,7 @@ impl store_server::Store for Pipeline {
         &self,
         request: Request<Streaming<PipelineRequest>>,
     ) -> Result<Response<Self::PipelineStream>, Status> {
-        let (outgoing, stream) = mpsc::channel(16);
+        let (outgoing, stream) = mpsc::channel(MAX_WAITING_MESSAGES);
         let outgoing = PollSender::new(outgoing).with(|response| ready(Ok::<_, PollSendError<_>>(Ok(response))));
         keelson_process::spawn(converse(self.requests.clone(), request.into_inner(), outgoing));
         Ok(Response::new(Box::pin(ReceiverStream::new(stream))))

@@ -198,6 +198,24 @@ impl Requests {
         }
     }
 
+    /// Returns the message of an error, followed by the limit that caused it. Only the pipeline adds that, because etcd's clients
+    /// compare the whole message.
+    pub fn explain(&self, status: &Status) -> String {
+        let (message, largest) = (status.message(), self.limits.max_request_bytes as u64);
+        if message == Rejection::RequestTooLarge.to_string() {
+            return format!("{message}: the limit is {largest} bytes");
+        }
+        if message != Rejection::NoSpace.to_string() {
+            return message.to_owned();
+        }
+        let (live_bytes, quota) = (self.machine().space(AlarmType::Nospace as i32).1, self.consensus.settings().quota);
+        let usage = format!("objects and their recent revisions take {} of {} MiB", live_bytes >> 20, quota >> 20);
+        if live_bytes + largest > quota {
+            return format!("{message}: the store has reached its limit, {usage}");
+        }
+        format!("{message}: a member's disk is full, or the store was full a moment ago ({usage})")
+    }
+
     /// With the alarm raised nothing may grow, on any member, until it is disarmed. Deletes and compactions go on, and so do
     /// essential writes, within a further tenth of the quota and most of the disk's reserve.
     async fn check_space(&self, change: &Change) -> Result<(), Status> {

@@ -30,8 +30,6 @@ pub struct Services(Arc<All>);
 
 struct All {
     requests: Arc<Requests>,
-    /// Bytes of a message that the pipeline takes.
-    largest_batch: usize,
     health: HealthServer<HealthService>,
     kv: KvServer<kv::Kv>,
     store: StoreServer<pipeline::Pipeline>,
@@ -46,16 +44,14 @@ impl Services {
     /// response, and is closed when it ends (as etcd).
     pub fn new(requests: &Arc<Requests>, watch_settings: Settings) -> Self {
         let largest = requests.limits().max_request_bytes + MESSAGE_OVERHEAD;
-        let largest_batch = largest + pipeline::MAX_BATCH_BYTES;
         Self(Arc::new(All {
             requests: requests.clone(),
-            largest_batch,
             health: HealthServer::new(HealthService::from_health_reporter(HealthReporter::new())),
             kv: KvServer::new(kv::Kv(requests.clone()))
                 .max_decoding_message_size(largest)
                 .max_encoding_message_size(usize::MAX),
             store: StoreServer::new(pipeline::Pipeline::new(requests.clone()))
-                .max_decoding_message_size(largest_batch)
+                .max_decoding_message_size(keelson_wire::pipeline::MAX_MESSAGE_BYTES)
                 .max_encoding_message_size(usize::MAX),
             watch: WatchServer::new(watch::Watch::new(requests.clone(), watch_settings))
                 .max_decoding_message_size(largest)
@@ -81,7 +77,7 @@ impl Handler for Services {
     }
 
     async fn serve_line(self, stream: impl Socket, shutdown: Shutdown) {
-        pipeline::serve_line(self.0.requests.clone(), stream, self.0.largest_batch, shutdown).await;
+        pipeline::serve_line(self.0.requests.clone(), stream, shutdown).await;
     }
 
     fn handle(&self, request: Request<Incoming>) -> Reply {

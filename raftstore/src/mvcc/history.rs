@@ -130,24 +130,32 @@ impl KeyHistory {
         self.older.push(std::mem::replace(&mut self.newest, newest));
     }
 
-    /// What is left of the older revisions when nobody may ask for revisions before `compacted`, and the revisions that
-    /// go. None is left of a key that was deleted before.
-    pub fn compact(newest: Newest, older: &Older, compacted: i64) -> (Option<Older>, Vec<Revision>) {
-        let mut all: Vec<Past> = older.newest_first().collect();
-        all.reverse();
-        all.push(Past::of(newest));
+    /// The revisions that can go when nobody may ask for revisions before `compacted`, the oldest first.
+    pub fn obsolete(newest: Newest, older: &Older, compacted: i64) -> Vec<Revision> {
+        let all = Self::oldest_first(newest, older);
         let reachable = all.partition_point(|past| past.revision.main <= compacted).saturating_sub(1);
         let first_kept = match all[reachable] {
             // A watch may still start at the compacted revision itself, so a delete at it stays.
             past if past.deleted && past.revision.main < compacted => reachable + 1,
             _ => reachable,
         };
-        let gone = all.drain(..first_kept).map(|past| past.revision).collect();
-        if all.pop().is_none() {
-            return (None, gone);
-        }
+        all[..first_kept].iter().map(|past| past.revision).collect()
+    }
+
+    fn oldest_first(newest: Newest, older: &Older) -> Vec<Past> {
+        let mut all: Vec<Past> = older.newest_first().collect();
+        all.reverse();
+        all.push(Past::of(newest));
+        all
+    }
+
+    /// What is left of the older revisions without those up to `last`. Returns `None` if the newest one goes too.
+    pub fn without(newest: Newest, older: &Older, last: Revision) -> Option<Older> {
+        let mut all = Self::oldest_first(newest, older);
+        all.retain(|past| past.revision > last);
+        all.pop()?;
         let older = all.chunks(CHUNK).fold(None, |older, revisions| Some(Box::new(Chunk::new(revisions, older))));
-        (Some(Older(older)), gone)
+        Some(Older(older))
     }
 }
 
@@ -259,7 +267,8 @@ mod tests {
             compacted in 1_i64..310,
         ) {
             let whole = history(&alive);
-            let (left, gone) = KeyHistory::compact(whole.newest, &whole.older, compacted);
+            let gone = KeyHistory::obsolete(whole.newest, &whole.older, compacted);
+            let left = KeyHistory::without(whole.newest, &whole.older, gone.last().copied().unwrap_or_default());
             let last = alive.len() as i64 + 5;
             for revision in compacted.min(last)..=last {
                 let expected = at(whole.newest, &whole.older, revision);

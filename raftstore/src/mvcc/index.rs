@@ -98,6 +98,12 @@ impl IndexedKey {
         newest.chain(older.revisions()).filter(|revision| revision.main <= last).collect()
     }
 
+    /// The revisions that a compaction at `compacted` removes, the oldest first. Later writes do not change them.
+    pub fn obsolete(&self, compacted: i64) -> Vec<Revision> {
+        let older = self.older.lock();
+        KeyHistory::obsolete(self.newest.get(), &older, compacted)
+    }
+
     /// Adds the newest revision. The writer's alone.
     pub fn push(&self, newest: Newest) {
         // Whoever finds the new one finds the one before it among the older ones.
@@ -193,15 +199,14 @@ impl KeyIndex {
         self.keys.write().insert(entry);
     }
 
-    /// Takes from a key's history what nobody may ask for any more who asks for revisions from `compacted` on, and the
-    /// key itself if nothing is left. What went is returned.
-    pub fn trim(&mut self, key: &[u8], compacted: i64) -> Vec<Revision> {
-        let Some(indexed) = self.get(key) else { return Vec::new() };
+    /// Takes the revisions up to `last` from a key's history, and the key itself if nothing is left. They must be
+    /// [obsolete](IndexedKey::obsolete) at `compacted`.
+    pub fn trim(&mut self, key: &[u8], last: Revision, compacted: i64) {
+        let Some(indexed) = self.get(key) else { return };
         // Before the first history loses anything: who then looks at one under its lock knows of it.
         self.trimmed.fetch_max(compacted, atomic::Ordering::Relaxed);
         let mut older = indexed.older.lock();
-        let (left, gone) = KeyHistory::compact(indexed.newest(), &older, compacted);
-        match left {
+        match KeyHistory::without(indexed.newest(), &older, last) {
             Some(left) => *older = left,
             None => {
                 drop(older);
@@ -209,7 +214,6 @@ impl KeyIndex {
                 self.by_hash.remove(key);
             }
         }
-        gone
     }
 
     /// Whether what was just read at `revision` may have been incomplete. Asked after the reading.
@@ -273,7 +277,8 @@ mod tests {
         index.get(b"a").expect("it is there").push(newest(5));
         let view = index.clone();
         assert!(!view.is_trimmed_beyond(3));
-        assert_eq!(index.trim(b"a", 5), [newest(2).revision]);
+        assert_eq!(view.get(b"a").expect("it is there").obsolete(5), [newest(2).revision]);
+        index.trim(b"a", newest(2).revision, 5);
         assert_eq!(view.get(b"a").expect("it is there").at(3), None);
         assert!(view.is_trimmed_beyond(3));
         assert!(!view.is_trimmed_beyond(5));

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use keelson_wire::etcdserverpb::range_request::{SortOrder, SortTarget};
 use keelson_wire::etcdserverpb::{RangeRequest, RangeResponse, ResponseHeader};
 use keelson_wire::mvccpb::KeyValue;
+use keelson_wire::paging;
 
 use super::index::{Keys, Seen};
 use super::{State, Values};
@@ -86,25 +87,30 @@ pub fn range(state: &State, values: &impl Values, request: &RangeRequest) -> Res
     let plan = Plan::of(request);
     let mut count = 0;
     let mut kvs = Vec::new();
+    let (mut bytes, mut is_page_full) = (0, false);
     for (indexed, seen) in alive {
+        if bytes >= plan.page_bytes {
+            is_page_full = true;
+            break;
+        }
         count += 1;
         // One more than the limit shows that there is more.
-        if plan.stops_early && request.limit > 0 && kvs.len() as i64 > request.limit {
+        if plan.stops_early && plan.limit > 0 && kvs.len() as i64 > plan.limit {
             continue;
         }
         let kv = match seen.described(indexed.key()) {
             Some(kv) if !plan.needs_values || !plan.admits(&kv) => kv,
             _ => match values.value(seen.revision)? {
-                Some(kv) => kv,
+                Some(kv) if plan.needs_values => kv,
+                // The record's own key is a slice of it, and would keep the value in memory.
+                Some(kv) => KeyValue { key: indexed.key().clone(), value: Bytes::new(), ..kv },
                 None => return Err(missing(state, at)),
             },
         };
         if plan.admits(&kv) {
+            bytes += paging::weight(&kv);
             kvs.push(kv);
         }
-    }
-    if state.keys.is_trimmed_beyond(at) {
-        return Err(overtaken(state, at));
     }
     if let Some(compare) = plan.compare {
         kvs.sort_by(|one, other| {
@@ -112,14 +118,24 @@ pub fn range(state: &State, values: &impl Values, request: &RangeRequest) -> Res
             if plan.descending { order.reverse() } else { order }
         });
     }
-    let more = request.limit > 0 && kvs.len() as i64 > request.limit;
-    if more {
-        kvs.truncate(request.limit as usize);
+    let is_over_limit = plan.limit > 0 && kvs.len() as i64 > plan.limit;
+    if is_over_limit {
+        kvs.truncate(plan.limit as usize);
+    }
+    if plan.defers_values {
+        for kv in &mut kvs {
+            let seen = state.keys.get(&kv.key).and_then(|indexed| indexed.at(at));
+            let record = seen.map(|seen| values.value(seen.revision)).transpose()?.flatten();
+            *kv = record.ok_or_else(|| missing(state, at))?;
+        }
+    }
+    if state.keys.is_trimmed_beyond(at) {
+        return Err(overtaken(state, at));
     }
     if request.keys_only {
         kvs.iter_mut().for_each(|kv| kv.value = Bytes::new());
     }
-    Ok(RangeResponse { header: Some(header), kvs, more, count })
+    Ok(RangeResponse { header: Some(header), kvs, more: is_over_limit || is_page_full, count })
 }
 
 /// What the view had is gone: it was compacted after the view was taken. Whoever wanted the newest asks the next
@@ -158,7 +174,14 @@ struct Plan<'a> {
     request: &'a RangeRequest,
     compare: Option<Compare>,
     descending: bool,
+    /// The most pairs in the response, or 0 for any number.
+    limit: i64,
+    /// The reading ends with the pair that reaches this size.
+    page_bytes: usize,
+    /// Each pair's value is read when its key is found.
     needs_values: bool,
+    /// Values are read last, and only for the pairs that are left after the order and the limit.
+    defers_values: bool,
     /// The limit ends the reading: without an order and filters. As in etcd, a target without an order then sorts only
     /// what was read.
     stops_early: bool,
@@ -183,11 +206,17 @@ impl<'a> Plan<'a> {
             request.min_create_revision,
             request.max_create_revision,
         ];
+        let stops_early = request.sort_order() == SortOrder::None && filters == [0; 4];
+        let is_paged = request.page_bytes > 0 && stops_early && compare.is_none();
+        let defers_values = !stops_early && request.limit > 0 && !request.keys_only && target != SortTarget::Value;
         Self {
             compare,
             descending,
-            needs_values: !request.keys_only || target == SortTarget::Value,
-            stops_early: request.sort_order() == SortOrder::None && filters == [0; 4],
+            limit: if is_paged { 0 } else { request.limit },
+            page_bytes: if is_paged { request.page_bytes as usize } else { usize::MAX },
+            needs_values: !request.keys_only && !defers_values || target == SortTarget::Value,
+            defers_values,
+            stops_early,
             request,
         }
     }

@@ -59,10 +59,8 @@ impl Fixture {
             if compaction.is_done() {
                 return;
             }
-            let step = compaction.next_step(state.storage.as_ref(), 3).expect("readable");
-            let gone = self.writer.trim(step.keys, compaction.target);
+            self.writer.remove(compaction.next_step(&state, 3).expect("readable"));
             self.writer.finish().expect("written");
-            Compaction::remove(state.storage.as_ref(), &gone, step.reached).expect("removed");
         }
     }
 }
@@ -89,6 +87,72 @@ fn contents(state: &State, revision: i64) -> Result<BTreeMap<String, String>, Er
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let response = range(state, state, &everything(revision))?;
     Ok(response.kvs.iter().map(|kv| (text(&kv.key), text(&kv.value))).collect())
+}
+
+#[test]
+fn a_compaction_removes_large_values_in_small_steps_and_can_be_interrupted() {
+    let mut fixture = Fixture::new();
+    let value = "v".repeat(600_000);
+    for number in 0..12 {
+        fixture.put("rewritten", &value);
+        fixture.put(&format!("deleted-{number}"), &value);
+    }
+    let delete = etcd::DeleteRangeRequest { key: "deleted-".into(), range_end: "deleted.".into(), prev_kv: false };
+    fixture.apply(Change::DeleteRange(delete));
+    let revision = fixture.put("last", "small");
+    fixture.apply(Change::Compaction(etcd::CompactionRequest { revision, physical: false }));
+    let expected = contents(fixture.writer.state(), 0).expect("readable");
+    loop {
+        // Each step begins as after a crash.
+        let state = State::load(fixture.writer.state().storage.clone()).expect("a valid state");
+        assert!(contents(&state, 0).expect("readable") == expected);
+        let compaction = Compaction::pending(&state).expect("readable");
+        if compaction.is_done() {
+            return assert!(state.live_bytes < 600_100, "{} bytes are left", state.live_bytes);
+        }
+        let removal = compaction.next_step(&state, 512).expect("readable");
+        assert!(removal.bytes < 3 << 20, "a step of {} bytes", removal.bytes);
+        fixture.writer = Writer::new(state);
+        fixture.writer.remove(removal);
+        fixture.writer.finish().expect("written");
+    }
+}
+
+/// Counts the values that a range reads.
+struct Counting<'a>(&'a State, std::cell::Cell<usize>);
+
+impl Values for Counting<'_> {
+    fn horizon(&self) -> i64 {
+        self.0.horizon()
+    }
+
+    fn value(&self, revision: Revision) -> crate::disk::Result<Option<keelson_wire::mvccpb::KeyValue>> {
+        self.1.set(self.1.get() + 1);
+        self.0.value(revision)
+    }
+}
+
+#[test]
+fn a_range_reads_only_the_values_that_it_returns() {
+    let mut fixture = Fixture::new();
+    for key in ["b", "e", "a", "d", "c"] {
+        fixture.put(key, &key.repeat(1_000));
+    }
+    let ask = |request: etcd::RangeRequest| {
+        let values = Counting(fixture.writer.state(), 0.into());
+        let response = range(fixture.writer.state(), &values, &request).expect("readable");
+        assert!(response.kvs.iter().all(|kv| kv.value == kv.key.repeat(1_000)));
+        let keys: String = response.kvs.iter().map(|kv| char::from(kv.key[0])).collect();
+        (keys, response.more, response.count, values.1.get())
+    };
+    let page = |page_bytes| etcd::RangeRequest { page_bytes, limit: 1, ..everything(0) };
+    assert_eq!(ask(page(1)), ("a".into(), true, 1, 1));
+    assert_eq!(ask(page(2_500)), ("abc".into(), true, 3, 3));
+    assert_eq!(ask(page(5_000)), ("abcde".into(), false, 5, 5));
+    let sort_order = etcd::range_request::SortOrder::Descend.into();
+    let sort_target = etcd::range_request::SortTarget::Mod.into();
+    let last_written = etcd::RangeRequest { sort_order, sort_target, limit: 2, ..everything(0) };
+    assert_eq!(ask(last_written), ("cd".into(), true, 5, 2));
 }
 
 #[test]

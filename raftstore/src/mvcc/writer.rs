@@ -60,6 +60,7 @@ pub struct Writer {
     changes: Vec<Arc<Change>>,
     /// Events carry the key's previous value.
     pub with_previous: bool,
+    previous_bytes: usize,
 }
 
 /// One command's changes so far.
@@ -97,6 +98,7 @@ impl Writer {
             fresh: Vec::new(),
             changes: Vec::new(),
             with_previous: false,
+            previous_bytes: 0,
         }
     }
 
@@ -120,8 +122,12 @@ impl Writer {
         self.state.storage = storage;
     }
 
+    /// Applies a step of a compaction: forgets revisions that nobody can ask for any more.
     pub(crate) fn remove(&mut self, removal: Removal) {
-        self.forget_bytes(removal.bytes);
+        for (key, last) in removal.trimmed {
+            self.state.keys.trim(&key, last, removal.target);
+        }
+        self.state.live_bytes = self.state.live_bytes.saturating_sub(removal.bytes);
         self.batch.append(removal.batch);
         if let Some(digest) = &mut self.digest {
             *digest -= removal.digest;
@@ -201,21 +207,13 @@ impl Writer {
         self.batch.put(Key::Head.encode(), Digest::head(self.digest, &self.state));
         self.state.storage.write(std::mem::take(&mut self.batch))?;
         self.fresh.clear();
+        self.previous_bytes = 0;
         Ok(Committed { state: self.state.clone(), changes: std::mem::take(&mut self.changes) })
     }
 
-    /// Forgets what nobody can ask for any more, for these keys: the second half of a compaction, in small steps. What
-    /// must go from the database is returned.
-    pub fn trim(&mut self, keys: impl IntoIterator<Item = Bytes>, compacted: i64) -> Vec<Revision> {
-        let mut all = Vec::new();
-        for key in keys {
-            all.extend(self.state.keys.trim(&key, compacted));
-        }
-        all
-    }
-
-    pub fn forget_bytes(&mut self, bytes: u64) {
-        self.state.live_bytes = self.state.live_bytes.saturating_sub(bytes);
+    /// The size of the previous values that the events since the last [`finish`](Self::finish) hold.
+    pub fn previous_bytes(&self) -> usize {
+        self.previous_bytes
     }
 
     /// Another state takes the place of this one: a snapshot was installed.
@@ -350,11 +348,7 @@ impl Writer {
             self.attach(lease, key);
         }
         let prev_kv = if put.prev_kv { previous.clone() } else { None };
-        let event = Event {
-            r#type: EventType::Put as i32,
-            kv: Some(kv),
-            prev_kv: if self.with_previous { previous } else { None },
-        };
+        let event = Event { r#type: EventType::Put as i32, kv: Some(kv), prev_kv: self.previous_for_event(&previous) };
         transaction.events.push(ChangeEvent { event, previous: old.map(|old| old.revision) });
         Ok(PutResponse { header: Some(header_within(transaction)), prev_kv })
     }
@@ -396,13 +390,16 @@ impl Writer {
         self.detach(old.lease, &key);
         let kv = KeyValue { key, mod_revision: revision.main, ..Default::default() };
         self.keep(revision, &kv);
-        let event = Event {
-            r#type: EventType::Delete as i32,
-            kv: Some(kv),
-            prev_kv: if self.with_previous { previous.clone() } else { None },
-        };
+        let event =
+            Event { r#type: EventType::Delete as i32, kv: Some(kv), prev_kv: self.previous_for_event(&previous) };
         transaction.events.push(ChangeEvent { event, previous: Some(old.revision) });
         Ok(previous)
+    }
+
+    fn previous_for_event(&mut self, previous: &Option<KeyValue>) -> Option<KeyValue> {
+        let previous = previous.as_ref().filter(|_| self.with_previous)?;
+        self.previous_bytes += previous.value.len();
+        Some(previous.clone())
     }
 
     fn keep(&mut self, revision: Revision, kv: &KeyValue) {

@@ -6,7 +6,6 @@
 //! higher one, and `--mark-compacted` has every watch and every list by revision from before begin anew, as in etcd.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use clap::Args;
 use keelson_wire::raft as wire;
@@ -17,12 +16,11 @@ use super::backup_file::Backup;
 use super::id;
 use crate::Error;
 use crate::bootstrap::parse_initial_cluster;
-use crate::disk::{Batch, DataDirectory, Identity, Storage as _};
+use crate::disk::{DataDirectory, Filler, Identity};
 use crate::journal::Journal;
 use crate::mvcc::{Digest, Key};
 
 const CACHE: u64 = 24 << 20;
-const TOGETHER: usize = 256;
 
 #[derive(Args)]
 pub struct Options {
@@ -93,21 +91,18 @@ pub fn restore(options: &Options) -> Result<String, Error> {
 
     // As after an election in term 1 that has committed the members and nothing else.
     let begun = wire::LogId { term: 1, index: 1 };
-    let state = Arc::new(directory.open_state(CACHE)?);
-    let mut batch = Batch::default();
+    let state = directory.open_state(CACHE)?;
+    let mut filler = Filler::new(&state);
     let (mut head, mut digest) = (None, Digest::default());
     while let Some((key, value)) = backup.next()? {
         match Key::decode(&key) {
             Some(Key::Record(_) | Key::Lease(_)) => {
                 digest += Digest::of(&key, &value);
-                batch.put(key, value);
+                filler.put(key, value)?;
             }
             Some(Key::Head) => head = Some(wire::StateHead::decode(value).map_err(crate::disk::Error::from)?),
             // Members and their alarms were the old cluster's; how far its disks were compacted, too.
             _ => {}
-        }
-        if batch.len() >= TOGETHER {
-            state.write(std::mem::take(&mut batch))?;
         }
     }
     let mut head = head.ok_or_else(|| Error::Options(format!("{} has no header", options.file.display())))?;
@@ -120,10 +115,9 @@ pub fn restore(options: &Options) -> Result<String, Error> {
     let membership = wire::StoredMembership { log_id: Some(begun), membership: Some(membership) };
     let (key, membership) = (Key::Membership.encode(), membership.encode_to_vec());
     digest += Digest::of(&key, &membership);
-    batch.put(key, membership);
-    batch.put(Key::Head.encode(), Digest::encode_head(Some(digest), &head));
-    state.write(batch)?;
-    state.sync()?;
+    filler.put(key, membership.into())?;
+    filler.put(Key::Head.encode(), Digest::encode_head(Some(digest), &head).into())?;
+    filler.finish()?;
     let mut journal = Journal::open(&directory.log_path())?;
     let vote = wire::Vote { term: 1, node: ids[0], committed: false };
     journal.write(JournalFrame {

@@ -48,7 +48,7 @@ impl Consensus {
                 if self.checkpointed() < last_in_old_files {
                     self.checkpoint().await?;
                 } else {
-                    self.raft.trigger().purge_log(last_in_old_files).await.map_err(|error| error.to_string())?;
+                    self.purge_log(last_in_old_files).await?;
                 }
                 tokio::time::sleep(POLL_INTERVAL).await;
             }

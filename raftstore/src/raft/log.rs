@@ -78,7 +78,7 @@ fn encode_runs<'a>(entries: impl Iterator<Item = &'a Entry>) -> io::Result<Vec<R
 }
 
 /// Estimates how much memory an entry takes.
-fn estimated_bytes(entry: &Entry) -> usize {
+pub(super) fn estimated_bytes(entry: &Entry) -> usize {
     match &entry.payload {
         Payload::Normal(command) => command.encoded.len() + 128,
         Payload::Blank | Payload::Membership(_) => 256,
@@ -119,6 +119,20 @@ impl Log {
     /// Sets how many bytes of the newest entries are cached, from the next append on.
     pub fn limit_tail(&self, bytes: usize) {
         self.tail.lock().max_bytes = Some(bytes);
+    }
+
+    /// Drops the entries up to index `last` from memory, as far as they are on disk.
+    pub fn evict(&self, last: u64) {
+        let mut tail = self.tail.lock();
+        let last = last.min(self.progress.written.load(Ordering::Acquire));
+        while tail.entries.front().is_some_and(|entry| entry.log_id.index <= last) {
+            tail.pop_oldest();
+        }
+    }
+
+    /// See [`Reader::last_beyond`].
+    pub fn last_beyond(&self, bytes: u64) -> Option<u64> {
+        self.journal.last_beyond(bytes)
     }
 
     pub fn progress(&self) -> &Arc<Progress> {

@@ -18,17 +18,20 @@ use openraft::storage::{EntryResponder, RaftStateMachine, Snapshot};
 use parking_lot::{Mutex, MutexGuard, RwLock};
 
 use super::codec;
+use super::log::estimated_bytes;
 use super::off_thread;
 use super::snapshot::{Pin, Pinned, SnapshotData};
 use super::types::{LogId, Outcome, Payload, Peer, SnapshotMeta, StoredMembership, Term, TypeConfig};
 use super::watch;
-use crate::disk::{self, Batch, Damage, NextState, States, Storage};
+use crate::disk::{self, Damage, Filler, NextState, States, Storage};
 use crate::failpoints::{Point, reached};
 use crate::hub::Hub;
 use crate::mvcc::{Compaction, State, Verifier, Writer};
 
-/// The most entries that are applied, or records that are copied, in one batch.
+/// The most entries that are applied in one batch.
 const MAX_BATCH_LEN: usize = 256;
+/// A batch ends with the entry that brings it to this size. The previous values in its events have the same bound.
+const MAX_BATCH_BYTES: usize = 1 << 20;
 const REVISIONS_PER_COMPACTION_STEP: usize = 512;
 
 pub type MachineSnapshot = Snapshot<Term, u64, Peer, SnapshotData>;
@@ -41,8 +44,8 @@ pub struct Machine {
     states: Mutex<Box<dyn States>>,
     applied: watch::Sender<u64>,
     pin: Pin,
-    /// Is locked, before the permit, for a compaction step, a defragmentation or a new pin. In the middle of a step the
-    /// database has records that the index no longer has.
+    /// Is locked, before the permit, for a compaction step, a defragmentation or a new pin. A step is planned without
+    /// the permit, and the plan holds only while nothing else removes records or pins them.
     maintenance: Mutex<()>,
     damage: Damage,
 }
@@ -125,6 +128,11 @@ impl Machine {
         Pinned { state, digest, damage: self.damage.clone(), _pin: self.pin.clone() }
     }
 
+    /// Returns true while a snapshot, a backup or a comparison reads a pinned state.
+    pub fn is_pinned(&self) -> bool {
+        self.pin.is_held()
+    }
+
     /// Returns the handle for reporting database corruption. A report stops the member.
     pub fn damage(&self) -> &Damage {
         &self.damage
@@ -186,6 +194,7 @@ impl Machine {
     /// Removes one batch of compacted history from the database. Returns false if none is left, or if a pinned snapshot
     /// prevents it.
     pub fn compact_step(&self) -> disk::Result<bool> {
+        self.state().storage.wait_for_removals()?;
         let _maintenance = self.maintenance.lock();
         if self.pin.is_held() {
             return Ok(false);
@@ -195,20 +204,10 @@ impl Machine {
         if compaction.is_done() {
             return Ok(false);
         }
-        let step = compaction.next_step(state.storage.as_ref(), REVISIONS_PER_COMPACTION_STEP)?;
-        let gone = {
-            let mut permit = self.permit();
-            // A snapshot may have replaced the database meanwhile. The new database tracks its own compaction.
-            if !Arc::ptr_eq(&permit.state().storage, &state.storage) {
-                return Ok(true);
-            }
-            let gone = permit.writer.trim(step.keys, compaction.target);
-            permit.publish()?;
-            gone
-        };
+        let removal = compaction.next_step(&state, REVISIONS_PER_COMPACTION_STEP)?;
         reached(Point::DuringCompaction);
-        let removal = Compaction::removal(state.storage.as_ref(), &gone, step.reached)?;
         let mut permit = self.permit();
+        // A snapshot may have replaced the database meanwhile. The new database tracks its own compaction.
         if Arc::ptr_eq(&permit.state().storage, &state.storage) {
             permit.writer.remove(removal);
         }
@@ -220,6 +219,8 @@ impl Machine {
     /// Rewrites the database into a fresh one: sled keeps the space of what was removed.
     pub fn defragment(&self) -> disk::Result<()> {
         let _maintenance = self.maintenance.lock();
+        // Closing a large database takes long, so this reference keeps it open until the permit is released.
+        let _replaced = self.state().storage;
         let mut permit = self.permit();
         let next = self.begin_state()?;
         self.copy(permit.state(), &next)?;
@@ -240,21 +241,14 @@ impl Machine {
     /// Copies every record of `state` into the database `next`, verifies the records, and syncs the copy.
     fn copy(&self, state: &State, next: &NextState) -> disk::Result<()> {
         let mut verifier = Verifier::default();
-        let mut batch = Batch::default();
-        let mut bytes = 0;
+        let mut filler = Filler::new(next.storage.as_ref());
         for record in state.storage.scan(std::ops::Bound::Unbounded, std::ops::Bound::Unbounded) {
             let (key, value) = record?;
             verifier.take(&key, &value)?;
-            bytes += value.len();
-            batch.put(key.to_vec(), value);
-            if batch.len() >= MAX_BATCH_LEN || bytes > 1 << 20 {
-                next.storage.write(std::mem::take(&mut batch))?;
-                bytes = 0;
-            }
+            filler.put(key.to_vec(), value)?;
         }
         self.damage.note(verifier.finish())?;
-        next.storage.write(batch)?;
-        next.storage.sync()
+        filler.finish()
     }
 
     /// Creates an empty database, to receive a snapshot or a defragmented copy.
@@ -321,6 +315,9 @@ impl Machine {
             if let Some(responder) = responder {
                 responses.push((responder, outcome));
             }
+            if permit.writer.previous_bytes() >= MAX_BATCH_BYTES {
+                permit.make_visible()?;
+            }
         }
         reached(Point::BeforeApply);
         permit.make_visible()?;
@@ -357,10 +354,14 @@ impl RaftStateMachine<TypeConfig> for Applier {
         while let Some(first) = entries.next().await {
             // Most batches have one entry, so reserving room for a full batch would waste a large allocation each time.
             let mut batch = vec![first?];
+            let mut bytes = estimated_bytes(&batch[0].0);
             while batch.len() < MAX_BATCH_LEN
+                && bytes < MAX_BATCH_BYTES
                 && let Some(Some(next)) = entries.next().now_or_never()
             {
-                batch.push(next?);
+                let next = next?;
+                bytes += estimated_bytes(&next.0);
+                batch.push(next);
             }
             #[cfg(test)]
             crate::simulation::before_applying().await;

@@ -3,6 +3,7 @@
 //! The rest of the store speaks to [`Consensus`]: propose a command, ask for a read index, change the members. It is an
 //! alpha release that stays behind this interface.
 
+mod byte_budget;
 mod codec;
 mod consensus;
 mod erasure;

@@ -11,6 +11,7 @@ use keelson_wire::raft::raft_server::{Raft, RaftServer};
 use openraft::raft::{AppendEntriesRequest, StreamAppendError, TransferLeaderRequest, VoteRequest, VoteResponse};
 use tonic::{Request, Response, Status, Streaming};
 
+use super::byte_budget::ByteBudget;
 use super::codec::{self, log_id_to_wire, vote_to_wire};
 use super::consensus::Consensus;
 use super::leases::Leases;
@@ -91,6 +92,9 @@ struct SnapshotHeadAndData {
     data: SnapshotData,
 }
 
+/// The size of a leader's entries that may wait for this member's disk. openraft itself only counts the requests.
+const MAX_UNANSWERED_BYTES: u32 = 8 << 20;
+
 type Responses<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 #[tonic::async_trait]
@@ -102,9 +106,13 @@ impl Raft for PeerService {
         request: Request<Streaming<wire::AppendRequest>>,
     ) -> Result<Response<Self::AppendStream>, Status> {
         let (own_cluster, own_id) = (self.consensus.cluster_id(), self.consensus.id());
-        let beginning = (request.into_inner(), self.consensus.stream_guard(), self.consensus.installing.clone());
+        // Each request holds a reservation until its response, and responses come in the order of the requests.
+        let (reserved, mut reservations) = tokio::sync::mpsc::unbounded_channel();
+        let backpressure = (self.consensus.installing.clone(), ByteBudget::new(MAX_UNANSWERED_BYTES), reserved);
+        let beginning = (request.into_inner(), self.consensus.stream_guard(), backpressure);
         let requests =
-            futures::stream::unfold(beginning, move |(mut incoming, mut stream_guard, installing)| async move {
+            futures::stream::unfold(beginning, move |(mut incoming, mut stream_guard, backpressure)| async move {
+                let (installing, budget, reserved) = &backpressure;
                 let request: wire::AppendRequest = match incoming.message().await {
                     Ok(Some(request)) => request,
                     Ok(None) => {
@@ -122,12 +130,17 @@ impl Raft for PeerService {
                     return None;
                 }
                 let from = crate::metrics::member(request.vote.map_or(0, |vote| vote.node));
-                crate::metrics::PEER_RECEIVED.add(&[&from], prost::Message::encoded_len(&request) as u64);
+                let bytes = prost::Message::encoded_len(&request);
+                crate::metrics::PEER_RECEIVED.add(&[&from], bytes as u64);
+                if reserved.send(budget.reserve(bytes).await).is_err() {
+                    stream_guard.disarm();
+                    return None;
+                }
                 if !request.entries.is_empty() {
                     drop(installing.read().await);
                 }
                 match append_request(request) {
-                    Ok(request) => Some((with_own_commit(request), (incoming, stream_guard, installing))),
+                    Ok(request) => Some((with_own_commit(request), (incoming, stream_guard, backpressure))),
                     Err(error) => {
                         tracing::error!(%error, "a peer's request cannot be decoded");
                         stream_guard.disarm();
@@ -136,7 +149,8 @@ impl Raft for PeerService {
                 }
             });
         let requests = Box::pin(requests);
-        let results = self.consensus.raft.stream_append(requests).map(|result| {
+        let results = self.consensus.raft.stream_append(requests).map(move |result| {
+            drop(reservations.try_recv());
             let result = match result.map_err(stopped)? {
                 Ok(last) => Appended::Appended(wire::Appended { last: last.as_ref().map(log_id_to_wire) }),
                 Err(StreamAppendError::Conflict(id)) => Appended::Conflict(log_id_to_wire(&id)),

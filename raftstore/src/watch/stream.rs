@@ -270,7 +270,8 @@ impl WatchStream {
             // A compaction overtook the reading: the next turn finds out what is lost.
             return Ok(());
         }
-        let reached = batch.last().map_or(state.revision, |change| change.revision);
+        let mut reached = batch.last().map_or(state.revision, |change| change.revision);
+        let mut previous_bytes = 0;
         let mut told: BTreeMap<i64, Vec<Event>> = BTreeMap::new();
         for change in &batch {
             let mut seen: Vec<i64> = Vec::new();
@@ -285,8 +286,14 @@ impl WatchStream {
                     continue;
                 }
                 if let Some(watcher) = self.watchers.get(&watch_id) {
-                    told.entry(watch_id).or_default().extend(watcher.events_of(change, state)?);
+                    let events = watcher.events_of(change, state)?;
+                    previous_bytes += size_of_previous(&events);
+                    told.entry(watch_id).or_default().extend(events);
                 }
+            }
+            if previous_bytes >= MAX_RESPONSE_HINT {
+                reached = change.revision;
+                break;
             }
         }
         self.cursor = reached;
@@ -309,10 +316,16 @@ impl WatchStream {
         if self.machine.compacted() > watcher.next {
             return Ok(());
         }
-        let reached = batch.last().map_or(self.cursor, |change| change.revision);
-        let mut events = Vec::new();
+        let mut reached = batch.last().map_or(self.cursor, |change| change.revision);
+        let (mut events, mut previous_bytes) = (Vec::new(), 0);
         for change in &batch {
-            events.extend(watcher.events_of(change, state)?);
+            let of_change = watcher.events_of(change, state)?;
+            previous_bytes += size_of_previous(&of_change);
+            events.extend(of_change);
+            if previous_bytes >= MAX_RESPONSE_HINT {
+                reached = change.revision;
+                break;
+            }
         }
         self.tell(watch_id, events, reached).await?;
         if let Some(watcher) = self.watchers.get_mut(&watch_id) {
@@ -389,6 +402,11 @@ impl Drop for WatchStream {
         self.machine.hub().leave(self.id);
         self.bell.ring();
     }
+}
+
+/// The size of the events' previous values. A batch of changes is bounded without them, and a small delete may bring a large one.
+fn size_of_previous(events: &[Event]) -> usize {
+    events.iter().filter_map(|event| event.prev_kv.as_ref()).map(|previous| previous.value.len()).sum()
 }
 
 fn fragments(events: Vec<Event>, limit: usize) -> Vec<Vec<Event>> {

@@ -8,6 +8,7 @@ mod differential;
 mod durability;
 mod harness;
 mod interoperability;
+mod large;
 mod operators;
 mod renewals;
 mod retention;

@@ -23,6 +23,7 @@ use openraft::impls::ProgressResponder;
 use openraft::{Raft, ServerState, SnapshotPolicy};
 use tokio::sync::{Notify, oneshot};
 
+use super::byte_budget::ByteBudget;
 use super::following::{Claim, Following, ReportedVote};
 use super::gate::{self, Gate};
 use super::log::Log;
@@ -45,6 +46,10 @@ const MAX_RETRY_DELAY: Duration = Duration::from_millis(128);
 const QUORUM_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a stopping or stalled leader tries to transfer its leadership to one other member.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(2);
+/// The size of the large proposals that may be uncommitted at once. Each is copied several times on its way to the disk.
+const MAX_PROPOSED_BYTES: u32 = 16 << 20;
+/// Smaller proposals are bounded by the lengths of the queues.
+const LARGE_PROPOSAL_BYTES: usize = 8 << 10;
 
 /// This member's ID, Raft timing and size limits.
 pub struct Settings {
@@ -85,6 +90,7 @@ pub struct Consensus {
     leadership: watch::Sender<Leadership>,
     proposer: Proposer,
     forwarder: Forwarder,
+    large_proposals: ByteBudget,
     following: Following,
     /// Batches linearizable reads, so that they share one read index.
     reads: Gate<Result<(), Rejection>>,
@@ -159,6 +165,7 @@ impl Consensus {
             leadership: watch::Sender::default(),
             proposer,
             forwarder,
+            large_proposals: ByteBudget::new(MAX_PROPOSED_BYTES),
             following,
             reads,
             stream_broken: Arc::default(),
@@ -321,6 +328,9 @@ impl Consensus {
     /// Appends the command here or forwards it to the leader, and returns its outcome. Retries only while the command
     /// is certain not to be in any log.
     async fn commit(&self, command: Command) -> Result<wire::Outcome, Rejection> {
+        let bytes = command.encoded.len();
+        let _reserved =
+            if bytes >= LARGE_PROPOSAL_BYTES { Some(self.large_proposals.reserve(bytes).await) } else { None };
         let mut leadership = self.leadership.subscribe();
         loop {
             leadership.mark_unchanged();
@@ -567,6 +577,11 @@ impl Consensus {
     /// Triggers a sync of the state machine, after which openraft purges the old log. Does nothing while one is in progress.
     pub async fn checkpoint(&self) -> Result<(), crate::Error> {
         self.raft.trigger().snapshot().await.map_err(|error| crate::Error::Consensus(error.to_string()))
+    }
+
+    /// Triggers a purge of the log up to `index`, or as far as a checkpoint covers it.
+    pub async fn purge_log(&self, index: u64) -> Result<(), crate::Error> {
+        self.raft.trigger().purge_log(index).await.map_err(|error| crate::Error::Consensus(error.to_string()))
     }
 
     /// Transfers the leadership to the voter `target`, and waits until it leads. The target must first be reachable and

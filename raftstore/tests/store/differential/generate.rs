@@ -106,6 +106,7 @@ impl Generator {
             max_mod_revision: self.bound(),
             min_create_revision: self.bound(),
             max_create_revision: self.bound(),
+            page_bytes: 0,
         }
     }
 
