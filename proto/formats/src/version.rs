@@ -11,7 +11,7 @@ pub use keelson_commit::head;
 #[macro_export]
 macro_rules! version_number {
     () => {
-        "0.7.0"
+        "0.8.0"
     };
 }
 pub use version_number as number;
