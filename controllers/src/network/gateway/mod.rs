@@ -4,6 +4,7 @@
 //! What one object gets depends on all others, so there is one key, and each round plans everything and writes what differs.
 
 mod acme;
+mod bodies;
 mod class_addresses;
 mod conditions;
 mod policies;

@@ -54,12 +54,23 @@ impl Needed {
             || self.authorities.contains(&CaSource::Secret(secret.clone()))
     }
 
-    pub fn has_config_map(&self, key: &ObjectKey) -> bool {
-        self.authorities.contains(&CaSource::ConfigMap(key.clone()))
+    pub fn secrets(&self) -> impl Iterator<Item = &ObjectKey> {
+        let authorities = self.authorities.iter().filter_map(|source| match source {
+            CaSource::Secret(key) => Some(key),
+            CaSource::ConfigMap(_) => None,
+        });
+        self.certificates.iter().chain(&self.passwords).chain(authorities)
     }
 
-    pub fn has_config_maps(&self) -> bool {
-        self.authorities.iter().any(|source| matches!(source, CaSource::ConfigMap(_)))
+    pub fn config_maps(&self) -> impl Iterator<Item = &ObjectKey> {
+        self.authorities.iter().filter_map(|source| match source {
+            CaSource::ConfigMap(key) => Some(key),
+            CaSource::Secret(_) => None,
+        })
+    }
+
+    pub fn has_config_map(&self, key: &ObjectKey) -> bool {
+        self.authorities.contains(&CaSource::ConfigMap(key.clone()))
     }
 }
 

@@ -13,8 +13,8 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::api::networking::v1 as networking;
 use keelson_claims::INGRESS_ERROR;
 use keelson_client::events::EventRecorder;
-use keelson_client::informer::{Event, Informer, InformerOptions};
-use keelson_client::{Cached, ObjectKey, Resource};
+use keelson_client::informer::{Informer, InformerOptions};
+use keelson_client::{ObjectKey, Resource};
 use keelson_routing::meta::{Kind, Meta};
 use keelson_routing::plan::{Forwarding, Objects, Owners, Plan, plan_forwards, plan_with_reservations};
 use keelson_routing::published::{NAMESPACE, STATE_SECRET, State, Versions};
@@ -24,6 +24,7 @@ use parking_lot::Mutex;
 use serde_json::json;
 
 use super::acme::Acme;
+use super::bodies::Bodies;
 use super::class_addresses::Classes;
 use super::policies::Used;
 use super::problems::{Certificates, Faults, Told};
@@ -68,8 +69,8 @@ struct Memory {
 
 /// What is followed while there is something to serve.
 struct Active {
-    secrets: Watch<Secret>,
-    config_maps: Option<Watch<ConfigMap>>,
+    secrets: Bodies<Secret>,
+    config_maps: Option<Bodies<ConfigMap>>,
     needed: Arc<Mutex<Needed>>,
     told: Told,
 }
@@ -101,33 +102,29 @@ impl Controller {
 
     fn activate(&self) -> Active {
         let needed = Arc::new(Mutex::new(Needed::default()));
-        let secrets = self.watch_needed(&Resource::of::<core::Secret>(), &needed, Needed::contains);
+        let shared = needed.clone();
+        let secrets =
+            Bodies::start(&self.watcher, Resource::of::<core::Secret>(), move |key| shared.lock().contains(key));
         Active { secrets, config_maps: None, needed, told: Told::default() }
-    }
-
-    /// Only the changes of objects that are needed start a round.
-    fn watch_needed<K: Cached>(
-        &self,
-        resource: &Resource,
-        needed: &Arc<Mutex<Needed>>,
-        has: fn(&Needed, &ObjectKey) -> bool,
-    ) -> Watch<K> {
-        let needed = needed.clone();
-        self.watcher.watch_if(resource, InformerOptions::default(), move |event: &Event<K>| match event {
-            Event::Applied { new: object, .. } | Event::Deleted(object) => has(&needed.lock(), &object.key()),
-            Event::Resync => true,
-        })
     }
 
     /// Gives the view what is needed. None while a watch has not synced.
     fn follow_needed(&self, active: &mut Active, needed: Needed, view: &mut View) -> Option<()> {
-        let has_config_maps = needed.has_config_maps();
-        *active.needed.lock() = needed;
-        let start = || self.watch_needed(&Resource::of::<core::ConfigMap>(), &active.needed, Needed::has_config_map);
-        active.config_maps = has_config_maps.then(|| active.config_maps.take().unwrap_or_else(start));
-        (active.secrets.has_synced() && active.config_maps.iter().all(|watch| watch.has_synced())).then_some(())?;
-        view.secrets = Some(active.secrets.store());
-        view.config_maps = active.config_maps.as_ref().map(|watch| watch.store());
+        let mut current = active.needed.lock();
+        *current = needed;
+        let start = || {
+            let shared = active.needed.clone();
+            Bodies::start(&self.watcher, Resource::of::<core::ConfigMap>(), move |key| {
+                shared.lock().has_config_map(key)
+            })
+        };
+        let has_config_maps = current.config_maps().next().is_some();
+        active.config_maps =
+            active.config_maps.take().filter(|_| has_config_maps).or_else(|| has_config_maps.then(start));
+        view.secrets = Some(active.secrets.load(&self.watcher, current.secrets())?);
+        if let Some(config_maps) = &mut active.config_maps {
+            view.config_maps = Some(config_maps.load(&self.watcher, current.config_maps())?);
+        }
         Some(())
     }
 

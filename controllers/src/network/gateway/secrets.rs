@@ -12,6 +12,8 @@ use keelson_routing::{cached, certificate};
 use serde::Deserialize;
 use x509_parser::extensions::ParsedExtension;
 
+use super::bodies::{Body, MAX_UNUSED_BYTES};
+
 /// On a Secret that ACME has filled: the directory, and the hosts that were ordered.
 pub const ORDERED: &str = "keelson.dev/acme-order";
 
@@ -27,6 +29,7 @@ pub struct Secret {
     pub is_immutable: bool,
     pair: Option<Box<Pair>>,
     authorities: Option<Box<Authorities>>,
+    is_dropped: bool,
 }
 
 #[derive(Deserialize)]
@@ -34,6 +37,7 @@ pub struct Secret {
 pub struct ConfigMap {
     pub meta: Meta,
     authorities: Option<Box<Authorities>>,
+    is_dropped: bool,
 }
 
 /// For the certificates of clients, or of backends.
@@ -73,6 +77,7 @@ impl From<api::Secret> for Secret {
                 .remove("ca.crt")
                 .map(|all| Authorities::new(all, data.remove("ca.crl").unwrap_or_default())),
             is_immutable: immutable == Some(true),
+            is_dropped: false,
             pair: pair.map(|(chain, key)| Box::new(Pair { chain, key, fault: OnceLock::new(), leaf: OnceLock::new() })),
         }
     }
@@ -84,11 +89,41 @@ impl From<api::ConfigMap> for ConfigMap {
         ConfigMap {
             meta: Meta::from(&metadata),
             authorities: certificates.map(|all| Authorities::new(all, ByteString::default())),
+            is_dropped: false,
         }
     }
 }
 
+impl Body for Secret {
+    fn drop_if_large(&mut self) {
+        let bytes = self.passwords.as_ref().map_or(0, |passwords| passwords.0.len())
+            + self.pair.as_ref().map_or(0, |pair| pair.chain.0.len() + pair.key.0.len())
+            + self.authorities.as_deref().map_or(0, Authorities::bytes);
+        if bytes > MAX_UNUSED_BYTES {
+            (self.passwords, self.pair, self.authorities, self.is_dropped) = (None, None, None, true);
+        }
+    }
+
+    fn is_dropped(&self) -> bool {
+        self.is_dropped
+    }
+}
+
+impl Body for ConfigMap {
+    fn drop_if_large(&mut self) {
+        self.is_dropped |= self.authorities.take_if(|all| all.bytes() > MAX_UNUSED_BYTES).is_some();
+    }
+
+    fn is_dropped(&self) -> bool {
+        self.is_dropped
+    }
+}
+
 impl Authorities {
+    fn bytes(&self) -> usize {
+        self.certificates.0.len() + self.revocations.0.len()
+    }
+
     fn new(certificates: ByteString, revocations: ByteString) -> Box<Authorities> {
         Box::new(Authorities { certificates, revocations, fault: OnceLock::new() })
     }
@@ -142,5 +177,26 @@ impl Leaf {
         let validity = certificate.validity();
         let (begins, ends) = (validity.not_before.timestamp(), validity.not_after.timestamp());
         Some(Leaf { begins, ends, id: id.filter(|id| id.len() <= MAX_ID_LENGTH).map(Arc::from) })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_large_values_are_dropped() {
+        for (bytes, is_large) in [(2 << 10, false), (200 << 10, true)] {
+            let data = ["tls.crt", "tls.key", "ca.crt", "auth"].map(|key| (key.to_owned(), ByteString(vec![0; bytes])));
+            let mut secret = Secret::from(api::Secret { data: Some(data.into()), ..Default::default() });
+            secret.drop_if_large();
+            let kept = [secret.pair.is_some(), secret.authorities.is_some(), secret.passwords.is_some()];
+            assert_eq!((secret.is_dropped(), kept), (is_large, [!is_large; 3]));
+
+            let data = [("ca.crt".to_owned(), "x".repeat(bytes))];
+            let mut config_map = ConfigMap::from(api::ConfigMap { data: Some(data.into()), ..Default::default() });
+            config_map.drop_if_large();
+            assert_eq!((config_map.is_dropped(), config_map.authorities.is_some()), (is_large, !is_large));
+        }
     }
 }

@@ -14,6 +14,7 @@ use keelson_routing::published::{self, AllPorts, OPEN};
 use keelson_routing::rule::{Port, Target};
 use keelson_routing::unsupported;
 
+use super::bodies::Loaded;
 use super::secrets::{Authorities, ConfigMap, Secret};
 use crate::objects::{meta, nodes};
 
@@ -57,9 +58,9 @@ pub struct View {
     pub offers: Vec<Offer>,
     pub services: Snapshot<Service>,
     /// None while there is nothing to serve.
-    pub secrets: Option<Snapshot<Secret>>,
+    pub secrets: Option<Loaded<Secret>>,
     /// None while no BackendTLSPolicy in use names one.
-    pub config_maps: Option<Snapshot<ConfigMap>>,
+    pub config_maps: Option<Loaded<ConfigMap>>,
 }
 
 impl View {
@@ -114,14 +115,14 @@ impl View {
     }
 
     pub fn secret(&self, key: &ObjectKey) -> Option<&Secret> {
-        self.secrets.as_ref()?.get_key(key).map(|secret| &**secret)
+        self.secrets.as_ref()?.get(key)
     }
 
     /// The error says what is wrong with them.
     pub fn authorities(&self, source: &CaSource) -> Result<&Authorities, &'static str> {
         let found = match source {
             CaSource::Secret(key) => self.secret(key).map(Secret::authorities),
-            CaSource::ConfigMap(key) => self.config_maps.as_ref().and_then(|all| Some(all.get_key(key)?.authorities())),
+            CaSource::ConfigMap(key) => self.config_maps.as_ref().and_then(|all| Some(all.get(key)?.authorities())),
         };
         found.unwrap_or(Err("it does not exist"))
     }
