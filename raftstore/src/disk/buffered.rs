@@ -55,7 +55,10 @@ struct Buffers {
     is_full: bool,
     /// What the thread is writing now.
     leaving: Arc<Changes>,
-    /// Somebody waits for all of it.
+    /// How many batches the thread has taken, and how many of them it has written.
+    taken: u64,
+    written: u64,
+    /// A sync waits for what is open.
     hurry: bool,
     ended: bool,
     /// Changes may be missing in the database: nothing may be written behind them.
@@ -100,8 +103,7 @@ impl<Inner: Storage> Shared<Inner> {
                 self.work.wait(&mut buffers);
             }
             if buffers.open.is_empty() {
-                buffers.hurry = false;
-                self.progress.notify_all();
+                (buffers.hurry, buffers.is_full) = (false, false);
                 if buffers.ended {
                     return;
                 }
@@ -115,6 +117,8 @@ impl<Inner: Storage> Shared<Inner> {
     fn write_out(&self, buffers: &mut MutexGuard<'_, Buffers>) {
         let changes = Arc::new(std::mem::take(&mut buffers.open));
         buffers.leaving = changes.clone();
+        buffers.taken += 1;
+        buffers.hurry = false;
         (buffers.open_bytes, buffers.removed_bytes, buffers.since, buffers.is_full) = (0, 0, None, false);
         // Whoever found the buffer too full has room now, not only when the disk has all of it.
         self.progress.notify_all();
@@ -129,7 +133,7 @@ impl<Inner: Storage> Shared<Inner> {
             self.inner.write(batch)
         });
         match outcome {
-            Ok(()) => buffers.leaving = Arc::default(),
+            Ok(()) => (buffers.leaving, buffers.written) = (Arc::default(), buffers.taken),
             Err(error) => {
                 tracing::error!(%error, "the state cannot be written");
                 buffers.failed.get_or_insert_with(|| error.to_string());
@@ -196,9 +200,11 @@ impl<Inner: Storage> Storage for Buffered<Inner> {
     fn sync(&self) -> Result<()> {
         {
             let mut buffers = self.shared.buffers.lock();
-            buffers.hurry = true;
+            // Later writes are not waited for. Under load the buffer is never empty, and no checkpoint would end.
+            buffers.hurry = !buffers.open.is_empty();
+            let last_batch = buffers.taken + u64::from(buffers.hurry);
             self.shared.work.notify_one();
-            while buffers.hurry && buffers.failed.is_none() {
+            while buffers.written < last_batch && buffers.failed.is_none() {
                 self.shared.progress.wait(&mut buffers);
             }
             buffers.failure()?;
@@ -277,6 +283,8 @@ mod tests {
         records: Mutex<BTreeMap<Vec<u8>, Bytes>>,
         gate: Arc<Mutex<()>>,
         fails: AtomicBool,
+        /// Is called during each write.
+        meanwhile: Mutex<Option<Box<dyn Fn() + Send>>>,
     }
 
     impl Storage for Slow {
@@ -293,6 +301,7 @@ mod tests {
 
         fn write(&self, batch: Batch) -> Result<()> {
             let _open = self.gate.lock();
+            self.meanwhile.lock().iter().for_each(|call| call());
             if self.fails.load(Ordering::Relaxed) {
                 return Err(Error::Buffer { cause: "no".to_owned() });
             }
@@ -412,5 +421,20 @@ mod tests {
         storage.write(removal).expect("removed");
         storage.wait_for_removals().expect("no failure");
         assert!(storage.shared.buffers.lock().open.is_empty(), "the removal is on its way without a sync");
+    }
+
+    #[test]
+    fn a_sync_ends_although_the_buffer_is_never_empty() {
+        let storage = Buffered::new(Slow::default()).expect("a buffer");
+        let shared = Arc::downgrade(&storage.shared);
+        let refill = move || {
+            let shared = shared.upgrade().expect("its thread is writing");
+            shared.buffers.lock().open.insert(b"later".to_vec(), None);
+        };
+        *storage.shared.inner.meanwhile.lock() = Some(Box::new(refill));
+        storage.write(batch(&[("a", "1")], &[])).expect("written");
+        storage.sync().expect("synced");
+        assert_eq!(all(&storage.shared.inner), ["a1"]);
+        storage.shared.inner.meanwhile.lock().take();
     }
 }
