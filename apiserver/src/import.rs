@@ -15,6 +15,7 @@ use keelson_objects::{meta, schema, time};
 use keelson_process::BoxError;
 use serde::Deserialize;
 use serde_json::{Value, json};
+use tokio::sync::Semaphore;
 
 use crate::registry::Registry;
 use crate::storage::{Store, Write};
@@ -22,6 +23,8 @@ use crate::{bootstrap, cache, kinds, pipeline, repair};
 
 /// The store commits this many writes together.
 const CONCURRENT_WRITES: usize = 256;
+/// The size of the writes that are in flight at once. More would wait for the store while their deadline runs.
+const CONCURRENT_BYTES: usize = 8 << 20;
 
 #[derive(Deserialize)]
 struct Line {
@@ -54,10 +57,13 @@ pub(crate) fn check_if_asked() -> Option<ExitCode> {
 /// Creates the keys that the store lacks.
 pub(crate) async fn load(store: &Store) -> Result<(), BoxError> {
     let lines = keelson_process::spawn_blocking(|| read(std::io::stdin().lock())).await??;
+    let free_bytes = Semaphore::new(CONCURRENT_BYTES);
     let create = async |(key, object): (String, Value)| {
-        let value =
-            Some(if object.get("metadata").is_some() { cache::encode(&object) } else { object.to_string().into() });
-        let write = Write { key, expected: 0, value, guard: None, companions: Vec::new(), lease: 0 };
+        let value = if object.get("metadata").is_some() { cache::encode(&object) } else { object.to_string().into() };
+        drop(object);
+        let reserving = free_bytes.acquire_many(value.len().min(CONCURRENT_BYTES) as u32);
+        let _reserved = reserving.await.expect("the semaphore is never closed");
+        let write = Write { key, expected: 0, value: Some(value), guard: None, companions: Vec::new(), lease: 0 };
         store.commit(&write).await.map(drop).map_err(|error| format!("cannot write {}: {error}", write.key))
     };
     Ok(stream::iter(convert(lines).pairs).map(create).buffer_unordered(CONCURRENT_WRITES).try_collect().await?)

@@ -39,16 +39,21 @@ async fn compact_regularly(store: &Store, cache: &impl History, interval: Durati
     }
 }
 
-/// The revisions at the steps of the last interval, the oldest first.
 #[derive(Default)]
-struct Marks(VecDeque<i64>);
+struct Marks {
+    /// The revisions at the steps of the last interval, the oldest first.
+    recent: VecDeque<i64>,
+    compacted: i64,
+}
 
 impl Marks {
     /// Notes the present revision. Returns the one to compact to, if there is something to give up.
     fn step(&mut self, now: i64) -> Option<i64> {
-        self.0.push_back(now);
-        let before = if self.0.len() > STEPS as usize { self.0.pop_front() } else { None };
-        before.filter(|before| (1..now).contains(before))
+        self.recent.push_back(now);
+        let before = if self.recent.len() > STEPS as usize { self.recent.pop_front() } else { None };
+        // This may be the present revision: a store that is full gets no newer one until its last deletes are compacted.
+        self.compacted = before.filter(|before| *before > self.compacted)?;
+        Some(self.compacted)
     }
 }
 
@@ -65,8 +70,8 @@ mod tests {
     #[test]
     fn a_revision_lasts_an_interval_and_less_than_two() {
         let mut marks = Marks::default();
-        let compacted = [0, 10, 20, 30, 40, 40, 40].map(|now| marks.step(now));
+        let compacted = [0, 10, 20, 30, 40, 40, 40, 40].map(|now| marks.step(now));
         // 11 and 19 come between the second step and the third, and both are gone with the fifth.
-        assert_eq!(compacted, [None, None, None, Some(10), Some(20), Some(30), None]);
+        assert_eq!(compacted, [None, None, None, Some(10), Some(20), Some(30), Some(40), None]);
     }
 }

@@ -21,6 +21,7 @@ use keelson_process::Backoff;
 use keelson_process::FileStream;
 use keelson_wire::{
     line::{Messages, PREFACE},
+    pipeline::{BATCH_BYTES, MAX_BYTES_IN_FLIGHT, MAX_CALLS_IN_FLIGHT},
     store::{Call, PipelineRequest, PipelineResponse, answer, call, store_client::StoreClient},
 };
 use tokio::{
@@ -42,14 +43,59 @@ use super::{
 const BATCH: usize = 128;
 /// How long a write may wait for others while its thread is busy making them.
 const GATHERING: Duration = Duration::from_millis(2);
-/// Calls under way on one stream, and unary calls at once.
-const IN_FLIGHT: usize = 4096;
 /// A store that says nothing for so long while calls wait has stopped. Sooner, a slow response that is still wanted would be cut off.
 const SILENCE: Duration = super::DEADLINE;
 const GREETING: Duration = Duration::from_secs(2);
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
 
 type Reply = oneshot::Sender<Result<answer::Response, Error>>;
+
+/// The calls that have been sent and not answered.
+#[derive(Default)]
+struct InFlight {
+    /// The reply channel and the size of each call, by its ID.
+    calls: HashMap<u64, (Reply, usize)>,
+    bytes: usize,
+    last_id: u64,
+}
+
+impl InFlight {
+    fn is_empty(&self) -> bool {
+        self.calls.is_empty()
+    }
+
+    /// Returns how many calls the next message may have.
+    fn room(&self) -> usize {
+        if self.bytes >= MAX_BYTES_IN_FLIGHT {
+            return 0;
+        }
+        MAX_CALLS_IN_FLIGHT.saturating_sub(self.calls.len()).min(BATCH)
+    }
+
+    /// Makes a message of the first calls of `batch`: of as many as fit into [`BATCH_BYTES`], and of at least one.
+    fn next_message(&mut self, batch: &mut Vec<Pending>) -> PipelineRequest {
+        let mut bytes = 0;
+        let fitting = batch.iter().take_while(|pending| {
+            bytes += pending.bytes;
+            bytes <= BATCH_BYTES
+        });
+        let count = fitting.count().max(1);
+        let mut calls = Vec::with_capacity(count);
+        for Pending { request, traceparent, bytes, reply } in batch.drain(..count) {
+            self.last_id += 1;
+            self.bytes += bytes;
+            self.calls.insert(self.last_id, (reply, bytes));
+            calls.push(Call { id: self.last_id, request: Some(request), traceparent });
+        }
+        PipelineRequest { calls }
+    }
+
+    fn remove(&mut self, id: u64) -> Option<Reply> {
+        let (reply, bytes) = self.calls.remove(&id)?;
+        self.bytes -= bytes;
+        Some(reply)
+    }
+}
 
 type Direct = Framed<FileStream, Messages<PipelineRequest, PipelineResponse>>;
 
@@ -170,8 +216,8 @@ async fn pipelined<Failed: Display>(
     mut answers: impl Stream<Item = Result<PipelineResponse, Failed>> + Unpin,
     is_current: impl Fn() -> bool,
 ) -> End {
-    let mut waiting: HashMap<u64, Reply> = HashMap::new();
-    let mut next_id = 0u64;
+    let mut waiting = InFlight::default();
+    // The calls that were taken from the queue. Those that did not fit into the last message are still here.
     let mut batch = Vec::with_capacity(BATCH);
     // What was sent has gone, and there is a room for more: what is drained can be sent without waiting.
     let mut is_clear = false;
@@ -179,7 +225,7 @@ async fn pipelined<Failed: Display>(
     let mut heard = Instant::now();
     let mut silence = pin!(tokio::time::sleep(SILENCE));
     loop {
-        let room = IN_FLIGHT.saturating_sub(waiting.len()).min(BATCH);
+        let room = waiting.room();
         tokio::select! {
             biased;
             outcome = answers.next() => match outcome {
@@ -194,8 +240,8 @@ async fn pipelined<Failed: Display>(
                 Ok(()) => is_clear = true,
                 Err(_) => return lose(waiting, "the stream ended"),
             },
-            taken = calls.recv_many(&mut batch, room), if is_clear && room > 0 => {
-                if taken == 0 {
+            () = refill(calls, &mut batch, room), if is_clear && room > 0 => {
+                if batch.is_empty() {
                     return End::Finished;
                 }
                 if !was_alone {
@@ -215,13 +261,7 @@ async fn pipelined<Failed: Display>(
                 if waiting.is_empty() {
                     heard = Instant::now();
                 }
-                let mut message = Vec::with_capacity(batch.len());
-                for pending in batch.drain(..) {
-                    next_id += 1;
-                    waiting.insert(next_id, pending.reply);
-                    message.push(Call { id: next_id, request: Some(pending.request), traceparent: pending.traceparent });
-                }
-                if requests.start_send_unpin(PipelineRequest { calls: message }).is_err() {
+                if requests.start_send_unpin(waiting.next_message(&mut batch)).is_err() {
                     return lose(waiting, "the stream ended");
                 }
                 is_clear = false;
@@ -233,6 +273,13 @@ async fn pipelined<Failed: Display>(
                 silence.as_mut().reset(heard + SILENCE);
             }
         }
+    }
+}
+
+/// Waits for up to `room` calls, unless some are left from the last message. The batch stays empty if the queue is closed.
+async fn refill(calls: &mut mpsc::Receiver<Pending>, batch: &mut Vec<Pending>, room: usize) {
+    if batch.is_empty() {
+        calls.recv_many(batch, room).await;
     }
 }
 
@@ -256,9 +303,9 @@ fn poll_clear<Requests: Sink<PipelineRequest> + Unpin>(
     requests.poll_ready_unpin(context)
 }
 
-fn resolve(waiting: &mut HashMap<u64, Reply>, response: PipelineResponse) {
+fn resolve(waiting: &mut InFlight, response: PipelineResponse) {
     for received in response.answers {
-        let Some(reply) = waiting.remove(&received.id) else { continue };
+        let Some(reply) = waiting.remove(received.id) else { continue };
         let result = match received.response {
             Some(answer::Response::Failure(failure)) => {
                 Err(Error::from_code(Code::from_i32(failure.code), failure.message))
@@ -271,24 +318,27 @@ fn resolve(waiting: &mut HashMap<u64, Reply>, response: PipelineResponse) {
     }
 }
 
-fn lose(waiting: HashMap<u64, Reply>, reason: &str) -> End {
-    tracing::warn!(reason, calls = waiting.len(), "the store's stream is lost");
-    for reply in waiting.into_values() {
+fn lose(waiting: InFlight, reason: &str) -> End {
+    tracing::warn!(reason, calls = waiting.calls.len(), "the store's stream is lost");
+    for (reply, _) in waiting.calls.into_values() {
         let _ = reply.send(Err(Error::Lost(reason.to_owned())));
     }
     End::Lost
 }
 
 async fn unary_calls(calls: &mut mpsc::Receiver<Pending>, channel: Channel) -> End {
-    let slots = Arc::new(Semaphore::new(IN_FLIGHT));
+    // Each call counts for a minimum size, so that the bound in bytes also bounds their number.
+    const MIN_CALL_BYTES: usize = MAX_BYTES_IN_FLIGHT / MAX_CALLS_IN_FLIGHT;
+    let free_bytes = Arc::new(Semaphore::new(MAX_BYTES_IN_FLIGHT));
     let (lost, mut losses) = mpsc::channel::<()>(1);
     loop {
-        let slot = slots.clone().acquire_owned().await.expect("the semaphore is never closed");
         let pending = tokio::select! {
             pending = calls.recv() => pending,
             _ = losses.recv() => return End::Lost,
         };
         let Some(pending) = pending else { return End::Finished };
+        let reserving = free_bytes.clone().acquire_many_owned(pending.bytes.max(MIN_CALL_BYTES) as u32);
+        let slot = reserving.await.expect("the semaphore is never closed");
         let (channel, lost) = (channel.clone(), lost.clone());
         keelson_process::spawn(async move {
             let _slot = slot;
@@ -315,21 +365,23 @@ mod tests {
     type Store = Framed<tokio::io::DuplexStream, Messages<PipelineResponse, PipelineRequest>>;
 
     /// What comes of calls to a store that does what `serve` does.
-    async fn conversation(calls: usize, serve: impl AsyncFn(&mut Store)) -> Vec<Result<answer::Response, Error>> {
+    async fn conversation(
+        calls: Vec<call::Request>,
+        serve: impl AsyncFn(&mut Store),
+    ) -> Vec<Result<answer::Response, Error>> {
         // Less than a message: who writes has to wait for who reads.
-        let (ours, theirs) = tokio::io::duplex(16);
-        let (sender, mut queue) = mpsc::channel(calls);
+        let (ours, theirs) = tokio::io::duplex(if calls[0].encoded_len() < 16 { 16 } else { 64 << 10 });
+        let (sender, mut queue) = mpsc::channel(calls.len());
         let mut replies = Vec::new();
-        for _ in 0..calls {
+        for request in calls {
             let (reply, outcome) = oneshot::channel();
-            let request = call::Request::ReadIndex(ReadIndexRequest {});
             let traceparent = "x".repeat(100);
-            sender.try_send(Pending { request, traceparent, reply }).expect("room");
+            sender.try_send(Pending::new(request, traceparent, reply).expect("small enough")).expect("room");
             replies.push(outcome);
         }
         let line = Framed::new(ours, Messages::<PipelineRequest, PipelineResponse>::up_to(1 << 20));
         let (requests, answers) = line.split();
-        let mut store = Framed::new(theirs, Messages::up_to(1 << 20));
+        let mut store = Framed::new(theirs, Messages::up_to(2 << 20));
         let both = async { tokio::join!(pipelined(&mut queue, requests, answers, || true), serve(&mut store)) };
         tokio::select! {
             outcome = join_all(replies) => outcome.into_iter().map(|reply| reply.expect("an answer")).collect(),
@@ -337,9 +389,49 @@ mod tests {
         }
     }
 
+    fn reads(count: usize) -> Vec<call::Request> {
+        vec![call::Request::ReadIndex(ReadIndexRequest {}); count]
+    }
+
+    fn put(bytes: usize) -> call::Request {
+        call::Request::Put(keelson_wire::etcdserverpb::PutRequest {
+            value: vec![0; bytes].into(),
+            ..Default::default()
+        })
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn messages_and_the_calls_in_flight_are_bounded_in_bytes() {
+        let mut calls = vec![put(200_000); 100];
+        calls.insert(7, put(1_500_000));
+        let outcome = conversation(calls, async |store| {
+            loop {
+                // The store answers only when the client has stopped sending.
+                let (mut answers, mut unanswered_bytes) = (Vec::new(), 0);
+                while let Ok(Some(request)) = tokio::time::timeout(Duration::from_secs(1), store.next()).await {
+                    let request = request.expect("within the store's limit");
+                    let bytes = prost::Message::encoded_len(&request);
+                    assert!(bytes <= BATCH_BYTES || request.calls.len() == 1, "a message of {bytes} bytes");
+                    assert!(unanswered_bytes < MAX_BYTES_IN_FLIGHT);
+                    unanswered_bytes += bytes;
+                    let response = || Some(answer::Response::Put(Default::default()));
+                    answers.extend(request.calls.iter().map(|call| Answer { id: call.id, response: response() }));
+                }
+                store.send(PipelineResponse { answers }).await.expect("sent");
+            }
+        });
+        assert!(outcome.await.iter().all(Result::is_ok));
+    }
+
+    #[test]
+    fn a_call_that_would_end_the_stream_is_not_sent() {
+        let error = Pending::new(put(5 << 20), String::new(), oneshot::channel().0).err().expect("too large");
+        assert!(!error.is_transient() && error.to_string().contains("etcdserver: request is too large"), "{error}");
+    }
+
     #[tokio::test]
     async fn calls_are_served_over_a_line_with_little_room() {
-        let outcome = conversation(300, async |store| {
+        let outcome = conversation(reads(300), async |store| {
             while let Some(request) = store.next().await {
                 let response = || Some(answer::Response::ReadIndex(ReadIndexResponse::default()));
                 let calls = request.expect("well-formed").calls;
@@ -358,7 +450,7 @@ mod tests {
             } else {
                 call::Request::ReadIndex(Default::default())
             };
-            Pending { request, traceparent: String::new(), reply: oneshot::channel().0 }
+            Pending::new(request, String::new(), oneshot::channel().0).expect("small enough")
         };
         for (following, room, expected) in [("", 9, 1), ("wwww", 9, 5), ("wwww", 3, 3), ("wrww", 9, 3)] {
             let (sender, mut queue) = mpsc::channel(9);
@@ -376,7 +468,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_store_that_has_stopped_is_given_up() {
-        let outcome = conversation(1, async |_| std::future::pending().await).await;
+        let outcome = conversation(reads(1), async |_| std::future::pending().await).await;
         assert!(matches!(&outcome[..], [Err(Error::Lost(reason))] if reason == "the store is silent"), "{outcome:?}");
     }
 }

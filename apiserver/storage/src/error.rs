@@ -3,6 +3,10 @@
 use keelson_objects::status::StatusError;
 use tonic::Code;
 
+const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
+const NO_SPACE_ADVICE: &str = "Delete objects, or free disk space on the servers. Writes resume by themselves after the next \
+    compaction; `keelson store compact` starts one now";
+
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum Error {
     #[error("no store endpoint can be reached: {0}")]
@@ -61,7 +65,10 @@ impl From<Error> for StatusError {
         match &error {
             Error::TimedOut => StatusError::timeout("request did not complete within the allotted timeout", 1),
             Error::Unreachable(_) | Error::Lost(_) => StatusError::service_unavailable(error.to_string()),
-            // Upstream hands etcd's words through: "etcdserver: mvcc: database space exceeded".
+            // Upstream hands etcd's words through.
+            Error::Refused { message, .. } if message.starts_with(NO_SPACE) => {
+                StatusError::internal(format!("{message}. {NO_SPACE_ADVICE}"))
+            }
             Error::Refused { message, .. } => StatusError::internal(message),
             Error::Protocol(_) | Error::Stopped => StatusError::internal(error),
         }

@@ -5,6 +5,7 @@
 //!   listener has a task of its own (`per_thread`).
 //! - [`Write`] and [`Outcome`] are the one transaction that the pipeline makes: the key must still be at a known revision.
 //!   It commits at most once: a lost response is resolved by asking again under the same condition.
+//! - [`Pages`] reads a range of any size in pieces of a few MiB.
 //! - Values are encrypted and decrypted on their way (`encrypted`): callers see plain ones.
 //! - Several endpoints are tried in turn, and one that hangs is left (`discovery`); a call
 //!   fails only when none has responded within its deadline.
@@ -24,6 +25,7 @@ mod extra_operation;
 pub mod health;
 mod leases;
 pub mod members;
+mod pages;
 mod per_thread;
 mod transaction;
 mod unary;
@@ -52,6 +54,7 @@ pub use endpoints::{with_tls, with_tls_trusting};
 pub use error::Error;
 pub use extra_operation::ExtraOperation;
 use leases::Leases;
+pub use pages::Pages;
 pub use per_thread::{Lane, PerThread};
 pub use transaction::{Condition, Outcome, Stored, Write};
 
@@ -71,7 +74,28 @@ pub(crate) struct Pending {
     pub request: call::Request,
     /// The caller's span, if it is part of a trace; else empty.
     pub traceparent: String,
+    /// The most that the call adds to a message.
+    pub bytes: usize,
     pub reply: oneshot::Sender<Result<answer::Response, Error>>,
+}
+
+impl Pending {
+    /// A call's ID, tags and lengths take less than this.
+    const FRAMING_BYTES: usize = 32;
+
+    /// Fails for a call that no store takes. To send it would end the stream for all other calls too.
+    fn new(
+        request: call::Request,
+        traceparent: String,
+        reply: oneshot::Sender<Result<answer::Response, Error>>,
+    ) -> Result<Pending, Error> {
+        let bytes = request.encoded_len();
+        if bytes > keelson_wire::pipeline::MAX_CALL_BYTES {
+            let message = format!("etcdserver: request is too large: it has {bytes} bytes, which no store accepts");
+            return Err(Error::Refused { code: tonic::Code::InvalidArgument, message });
+        }
+        Ok(Pending { bytes: bytes + traceparent.len() + Pending::FRAMING_BYTES, request, traceparent, reply })
+    }
 }
 
 /// The queue of a connection's task.
@@ -148,7 +172,7 @@ impl Store {
             call::Request::Txn(_) => &queue.writes,
             _ => &queue.reads,
         };
-        queue.calls.send(Pending { request, traceparent, reply }).await.map_err(|_| Error::Stopped)?;
+        queue.calls.send(Pending::new(request, traceparent, reply)?).await.map_err(|_| Error::Stopped)?;
         eagerness.wait(response).await.unwrap_or(Err(Error::Lost("the connection's task ended".to_owned())))
     }
 

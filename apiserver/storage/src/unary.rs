@@ -9,7 +9,7 @@ use tonic::transport::Channel;
 
 use super::Error;
 
-pub(super) const MESSAGE_LIMIT: usize = 256 << 20;
+pub(super) const MESSAGE_LIMIT: usize = keelson_wire::paging::MAX_RESPONSE_BYTES;
 
 pub(super) async fn call(channel: Channel, request: call::Request) -> Result<answer::Response, Error> {
     let mut client =

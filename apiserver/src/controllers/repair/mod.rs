@@ -10,9 +10,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use keelson_objects::{status::StatusError, time};
-use keelson_wire::etcdserverpb::RangeRequest;
 use serde_json::{Value, json};
 
 use crate::cache::{Entry, Snapshot};
@@ -83,17 +81,15 @@ fn address_claims(addresses: &Snapshot) -> Vec<Claim> {
 
 async fn port_claims(cluster: &Cluster) -> Result<Vec<Claim>, StatusError> {
     let prefix = NodePorts::PREFIX;
-    let key = Bytes::from_static(prefix.as_bytes());
-    // '0' is the character after '/'
-    let range_end = format!("{}0", prefix.trim_end_matches('/')).into();
-    let found = cluster.store().range(RangeRequest { key, range_end, ..Default::default() }).await?;
     let claim = |pair: keelson_wire::mvccpb::KeyValue| {
         let thing = std::str::from_utf8(&pair.key).ok()?.strip_prefix(prefix)?.to_owned();
         let value: Value = serde_json::from_slice(&pair.value).unwrap_or_default();
         let (namespace, name) = value.text("service").split_once('/').unwrap_or_default();
         Some(Claim { thing, namespace: namespace.to_owned(), name: name.to_owned(), revision: pair.mod_revision })
     };
-    Ok(found.kvs.into_iter().filter_map(claim).collect())
+    let mut claims = Vec::new();
+    cluster.store().pages_with_prefix(prefix, 0).for_each(|pair| claims.extend(claim(pair))).await?;
+    Ok(claims)
 }
 
 /// The Services with their addresses, and the same with their node ports.

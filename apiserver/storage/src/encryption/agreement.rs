@@ -47,10 +47,20 @@ impl Store {
             limit: 1,
             sort_order: SortOrder::Descend.into(),
             sort_target: SortTarget::Mod.into(),
+            // Otherwise an earlier release of the store holds all Secrets in memory to sort them.
+            keys_only: true,
             ..RangeRequest::default()
         };
+        let mut found = self.stored_range(request).await?;
+        let Some(KeyValue { key, .. }) = found.kvs.pop() else { return Ok(None) };
+        let revision = found.header.map_or(0, |header| header.revision);
+        Ok(self.stored_range(RangeRequest { key, revision, ..RangeRequest::default() }).await?.kvs.pop())
+    }
+
+    /// Reads a range without decrypting it.
+    async fn stored_range(&self, request: RangeRequest) -> Result<keelson_wire::etcdserverpb::RangeResponse, Error> {
         match self.persistent(call::Request::Range(request)).await? {
-            answer::Response::Range(mut response) => Ok(response.kvs.pop()),
+            answer::Response::Range(response) => Ok(response),
             _ => Err(Error::Protocol("the response to a range is of another type")),
         }
     }

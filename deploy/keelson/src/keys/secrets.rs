@@ -10,14 +10,10 @@ use keelson_client::Patch;
 use keelson_supervisor::api;
 use keelson_supervisor::cluster::Layout;
 use keelson_supervisor::keys::{EncryptionKey, SECRETS, prefix_of};
-use keelson_supervisor::store::Access;
+use keelson_supervisor::store::{Access, each_pair};
 use keelson_wire::etcdserverpb::RangeRequest;
-use keelson_wire::etcdserverpb::kv_client::KvClient;
+use keelson_wire::paging::prefix_end;
 
-/// '0' is the character after '/'.
-const SECRETS_END: &str = "/registry/secrets0";
-const PAGE: i64 = 64;
-const PAGE_BYTES: usize = 256 << 20;
 const TIMEOUT: Duration = Duration::from_secs(60);
 const CONCURRENT_WRITES: usize = 8;
 /// One pass rewrites them all, and one finds nothing left.
@@ -26,21 +22,14 @@ const PASSES: usize = 3;
 /// `namespace/name` of every Secret, by the prefix of its stored value. That of plain ones is empty.
 pub async fn by_prefix(layout: &Layout) -> Result<BTreeMap<String, Vec<String>>> {
     let channel = Access::own(layout)?.any().await?;
-    let mut store = KvClient::new(channel).max_decoding_message_size(PAGE_BYTES);
-    let (mut found, mut start) = (BTreeMap::<String, Vec<String>>::new(), SECRETS.as_bytes().to_vec());
-    loop {
-        let key = start.clone().into();
-        let request = RangeRequest { key, range_end: SECRETS_END.into(), limit: PAGE, ..RangeRequest::default() };
-        let page = in_time("read the Secrets in the store", TIMEOUT, store.range(request)).await?.into_inner();
-        for pair in page.kvs {
-            let name = String::from_utf8_lossy(&pair.key[SECRETS.len()..]).into_owned();
-            found.entry(prefix_of(&pair.value)).or_default().push(name);
-            start = [&pair.key[..], &[0]].concat();
-        }
-        if !page.more {
-            return Ok(found);
-        }
-    }
+    let secrets = RangeRequest { key: SECRETS.into(), range_end: prefix_end(SECRETS.as_bytes()), ..Default::default() };
+    let mut found = BTreeMap::<String, Vec<String>>::new();
+    each_pair(channel, secrets, "read the Secrets in the store", |pair| {
+        let name = String::from_utf8_lossy(&pair.key[SECRETS.len()..]).into_owned();
+        found.entry(prefix_of(&pair.value)).or_default().push(name);
+    })
+    .await?;
+    Ok(found)
 }
 
 /// Returns when the store shows every Secret under this key. Every API server must write with it already.

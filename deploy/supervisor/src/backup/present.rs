@@ -8,16 +8,16 @@ use keelson_wire::etcdserverpb::kv_client::KvClient;
 use keelson_wire::etcdserverpb::maintenance_client::MaintenanceClient;
 use keelson_wire::etcdserverpb::{RangeRequest, StatusRequest};
 use keelson_wire::mvccpb::KeyValue;
+use keelson_wire::paging::prefix_end;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use tonic::transport::Channel;
 
 use super::contents::Contents;
 use crate::cluster::Layout;
-use crate::store::Access;
+use crate::store::{Access, each_pair};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
-const PAGE_BYTES: usize = 256 << 20;
 const LEASES: &[u8] = b"/registry/leases/";
 const NODES: &str = "/registry/minions/";
 /// It is written with most other keys, also with a user's Leases.
@@ -68,22 +68,14 @@ impl Present {
     /// Of the store and these files. Two are equal if only heartbeats and Events lie between them.
     pub async fn fingerprint(&self, contents: &Contents) -> Result<String> {
         let mut hash = Sha256::new();
-        let all = RangeRequest {
-            key: "\0".into(),
-            range_end: "\0".into(),
-            keys_only: true,
-            limit: 5000,
-            ..Default::default()
-        };
+        let all = RangeRequest { key: "\0".into(), range_end: "\0".into(), keys_only: true, ..Default::default() };
         self.each(all, |pair| {
             if let Some(revision) = revision_that_counts(pair) {
                 hash.update([&pair.key[..], &[0], &revision.to_be_bytes()].concat());
             }
         })
         .await?;
-        // '0' is the character after '/'.
-        let range_end = format!("{}0", NODES.trim_end_matches('/')).into();
-        let nodes = RangeRequest { key: NODES.into(), range_end, limit: 100, ..RangeRequest::default() };
+        let nodes = RangeRequest { key: NODES.into(), range_end: prefix_end(NODES.as_bytes()), ..Default::default() };
         self.each(nodes, |node| hash.update(without_status(&node.value))).await?;
         for entry in &contents.entries {
             hash.update(entry.path.as_os_str().as_encoded_bytes());
@@ -92,15 +84,9 @@ impl Present {
         Ok(hex::encode(hash.finalize()))
     }
 
-    async fn each(&self, mut request: RangeRequest, mut each: impl FnMut(&KeyValue)) -> Result<()> {
-        let mut store = KvClient::new(self.channel.clone()).max_decoding_message_size(PAGE_BYTES);
-        request.revision = self.revision;
-        loop {
-            let page = in_time("read the store's keys", TIMEOUT, store.range(request.clone())).await?.into_inner();
-            page.kvs.iter().for_each(&mut each);
-            let Some(last) = page.kvs.last().filter(|_| page.more) else { return Ok(()) };
-            request.key = [&last.key[..], &[0]].concat().into();
-        }
+    async fn each(&self, range: RangeRequest, visit: impl FnMut(&KeyValue)) -> Result<()> {
+        let range = RangeRequest { revision: self.revision, ..range };
+        each_pair(self.channel.clone(), range, "read the store's keys", visit).await
     }
 }
 

@@ -3,11 +3,13 @@
 mod access;
 pub mod key;
 pub mod membership;
+mod pages;
 pub mod records;
 pub mod room;
 mod sealed;
 mod snapshot;
 
 pub use access::{Access, Endpoints, Report, is_witness, members, of_servers, refused};
+pub use pages::each_pair;
 pub use sealed::SealedKey;
 pub use snapshot::{download, raftstore, snapshot_status};
