@@ -2,6 +2,7 @@
 //!
 //! Documents are made on first demand, aside from the workers, and kept compressed.
 
+use std::io::Read as _;
 use std::sync::Arc;
 
 use http::{StatusCode, header};
@@ -13,6 +14,9 @@ use keelson_process::spawn_blocking;
 use crate::messages::message;
 use crate::messages::message::{Body, Build, Head, Response};
 use crate::registry::{Kind, Kinds, Verb};
+
+/// How much of a document is inflated at a time, for a client that does not accept gzip.
+const CHUNK_BYTES: usize = 64 << 10;
 
 /// What has not changed since the last ones is taken from them.
 pub(crate) fn documents(kinds: &Kinds, version: &str, last: Option<&Documents>) -> Documents {
@@ -89,11 +93,13 @@ fn send(request: &Head, document: Arc<Document>, content_type: &'static str) -> 
     if request.text(header::ACCEPT_ENCODING).contains("gzip") {
         return builder.header(header::CONTENT_ENCODING, "gzip").bytes(document.gzip.clone());
     }
-    match document.body() {
-        Ok(body) => builder.bytes(body),
-        Err(error) => {
-            tracing::error!(%error, "a schema document cannot be inflated");
-            message::with_status(StatusCode::INTERNAL_SERVER_ERROR).finish(Body::default())
+    let mut inflating = document.inflate();
+    let chunks = std::iter::from_fn(move || {
+        let mut chunk = Vec::with_capacity(CHUNK_BYTES);
+        match inflating.by_ref().take(CHUNK_BYTES as u64).read_to_end(&mut chunk) {
+            Ok(0) => None,
+            read => Some(read.map(|_| chunk.into())),
         }
-    }
+    });
+    builder.streaming(futures::stream::iter(chunks))
 }

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;
-use std::io::{self, Read as _, Write};
+use std::io::{Read, Write};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use bytes::Bytes;
+use bytes::{Buf as _, Bytes};
 use flate2::Compression;
 use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
@@ -36,11 +36,9 @@ pub struct Document {
 }
 
 impl Document {
-    /// The document inflated.
-    pub fn body(&self) -> io::Result<Bytes> {
-        let mut body = Vec::new();
-        GzDecoder::new(self.gzip.as_ref()).read_to_end(&mut body)?;
-        Ok(body.into())
+    /// Returns a reader that inflates the document as it goes. With hundreds of custom kinds, a whole one has 100 MB.
+    pub fn inflate(&self) -> impl Read + use<> {
+        GzDecoder::new(self.gzip.clone().reader())
     }
 }
 
@@ -143,74 +141,90 @@ impl Documents {
 
     fn write_v3(&self, path: &str) -> Vec<u8> {
         let descriptions = Descriptions::inflate();
-        let mut out = JsonObject::start();
-        let mut paths = JsonMap::default();
-        let mut wanted = BTreeSet::new();
         let resources = || self.resources.iter().filter(|resource| resource.base_path() == path);
-        for resource in resources() {
-            let found = operations::paths(resource, Dialect::V3);
-            wanted.extend(found.definitions);
-            for (name, item) in found.items {
-                paths.add(&name, &item);
-            }
-        }
-        let mut schemas = JsonMap::default();
-        each_definition(Dialect::V3, resources(), wanted, &descriptions, |name, value| schemas.add(name, value));
-        out.member("openapi", "\"3.0.0\"");
-        out.member("info", &json!({"title": TITLE, "version": self.version}).to_string());
-        out.member("paths", &paths.finish());
-        out.member("components", &format!("{{\"schemas\":{}}}", schemas.finish()));
+        let mut out = self.start_json("openapi", "3.0.0");
+        out.open("paths");
+        let wanted = each_path(Dialect::V3, resources(), |name, item| out.member(name, item));
+        out.close();
+        out.open("components");
+        out.open("schemas");
+        each_definition(Dialect::V3, resources(), wanted, &descriptions, |name, value| out.member(name, value));
+        out.close();
+        out.close();
         out.finish()
     }
 
     fn write_v2_json(&self) -> Vec<u8> {
-        let mut paths = JsonMap::default();
-        let mut definitions = JsonMap::default();
-        self.each_v2(|name, item| paths.add(name, item), |name, value| definitions.add(name, value));
-        let mut out = JsonObject::start();
-        out.member("swagger", "\"2.0\"");
-        out.member("info", &json!({"title": TITLE, "version": self.version}).to_string());
-        out.member("paths", &paths.finish());
-        out.member("definitions", &definitions.finish());
+        let mut out = self.start_json("swagger", "2.0");
+        out.open("paths");
+        let wanted = self.each_v2_path(|name, item| out.member(name, item));
+        out.close();
+        out.open("definitions");
+        self.each_v2_definition(wanted, |name, value| out.member(name, value));
+        out.close();
         out.finish()
     }
 
+    /// Begins a document with the version of its format and its `info`.
+    fn start_json(&self, format: &str, format_version: &str) -> JsonWriter {
+        let mut out = JsonWriter::start();
+        out.member(format, &format_version.into());
+        out.member("info", &json!({"title": TITLE, "version": self.version}));
+        out
+    }
+
     fn write_v2_protobuf(&self) -> Vec<u8> {
-        let document = std::cell::RefCell::new(gnostic::Document::default());
-        self.each_v2(
-            |name, item| document.borrow_mut().path(name, item),
-            |name, value| document.borrow_mut().definition(name, value),
-        );
-        let body = document.into_inner().finish(TITLE, &self.version);
         let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
-        encoder.write_all(&body).expect("a Vec takes all bytes");
+        let mut write = |piece: Vec<u8>| encoder.write_all(&piece).expect("a Vec takes all bytes");
+        write(gnostic::head(TITLE, &self.version));
+        let wanted = self.each_v2_path(|name, item| write(gnostic::path(name, item)));
+        self.each_v2_definition(wanted, |name, value| write(gnostic::definition(name, value)));
         encoder.finish().expect("a Vec takes all bytes")
     }
 
-    fn each_v2(&self, mut path: impl FnMut(&str, &Value), mut definition: impl FnMut(&str, &Value)) {
-        let descriptions = Descriptions::inflate();
-        let mut wanted = BTreeSet::new();
-        for resource in &self.resources {
-            let found = operations::paths(resource, Dialect::V2);
-            wanted.extend(found.definitions);
-            for (name, item) in &found.items {
-                path(name, item);
-            }
-        }
+    /// Returns the names of the definitions that this server's own paths mention.
+    fn each_v2_path(&self, mut emit: impl FnMut(&str, &Value)) -> BTreeSet<String> {
+        let wanted = each_path(Dialect::V2, self.resources.iter(), &mut emit);
+        self.each_foreign("paths", emit);
+        wanted
+    }
+
+    fn each_v2_definition(&self, wanted: BTreeSet<String>, mut emit: impl FnMut(&str, &Value)) {
         // Other servers repeat the definitions that all have in common.
         let mut written = BTreeSet::new();
         let mut once = |name: &str, value: &Value| {
             if written.insert(name.to_owned()) {
-                definition(name, value);
+                emit(name, value);
             }
         };
-        each_definition(Dialect::V2, self.resources.iter(), wanted, &descriptions, &mut once);
+        each_definition(Dialect::V2, self.resources.iter(), wanted, &Descriptions::inflate(), &mut once);
+        self.each_foreign("definitions", once);
+    }
+
+    /// Visits the members of one section of the other servers' v2 documents.
+    fn each_foreign(&self, section: &str, mut emit: impl FnMut(&str, &Value)) {
         for other in &self.others {
             let other: Value = serde_json::from_slice(&other.v2).unwrap_or_default();
-            other["paths"].as_object().into_iter().flatten().for_each(|(name, item)| path(name, item));
-            other["definitions"].as_object().into_iter().flatten().for_each(|(name, value)| once(name, value));
+            other[section].as_object().into_iter().flatten().for_each(|(name, value)| emit(name, value));
         }
     }
+}
+
+/// Writes the paths of the resources, and returns the names of the definitions that they mention.
+fn each_path<'r>(
+    dialect: Dialect,
+    resources: impl Iterator<Item = &'r Served>,
+    mut emit: impl FnMut(&str, &Value),
+) -> BTreeSet<String> {
+    let mut wanted = BTreeSet::new();
+    for resource in resources {
+        let found = operations::paths(resource, dialect);
+        wanted.extend(found.definitions);
+        for (name, item) in &found.items {
+            emit(name, item);
+        }
+    }
+    wanted
 }
 
 /// Writes the wanted definitions and all that they mention, each once.
@@ -252,48 +266,40 @@ fn hexadecimal(digest: Sha256) -> String {
     digest.finalize().iter().map(|byte| format!("{byte:02X}")).collect()
 }
 
-/// A JSON object written member by member, so that no document stands in memory as a tree.
-#[derive(Default)]
-struct JsonMap {
-    text: String,
-}
-
-impl JsonMap {
-    fn add(&mut self, name: &str, value: &Value) {
-        self.text.push(if self.text.is_empty() { '{' } else { ',' });
-        self.text.push_str(&Value::from(name).to_string());
-        self.text.push(':');
-        self.text.push_str(&value.to_string());
-    }
-
-    fn finish(mut self) -> String {
-        if self.text.is_empty() {
-            self.text.push('{');
-        }
-        self.text.push('}');
-        self.text
-    }
-}
-
-/// The document around them, compressed as it comes.
-struct JsonObject {
+/// Writes a JSON object member by member and compresses it as it comes, so that no document stands in memory whole.
+struct JsonWriter {
     encoder: GzEncoder<Vec<u8>>,
-    is_empty: bool,
+    /// What precedes the next member: nothing at the beginning of an object, and otherwise a comma.
+    separator: &'static str,
 }
 
-impl JsonObject {
-    fn start() -> JsonObject {
-        JsonObject { encoder: GzEncoder::new(Vec::new(), Compression::default()), is_empty: true }
+impl JsonWriter {
+    fn start() -> JsonWriter {
+        let mut out = JsonWriter { encoder: GzEncoder::new(Vec::new(), Compression::default()), separator: "" };
+        out.write("{", "");
+        out
     }
 
-    fn member(&mut self, name: &str, json: &str) {
-        let separator = if self.is_empty { '{' } else { ',' };
-        self.is_empty = false;
-        write!(self.encoder, "{separator}\"{name}\":{json}").expect("a Vec takes all bytes");
+    fn member(&mut self, name: &str, value: &Value) {
+        self.write(&format!("{}{}:{value}", self.separator, Value::from(name)), ",");
+    }
+
+    /// Begins a member whose value is an object.
+    fn open(&mut self, name: &str) {
+        self.write(&format!("{}{}:{{", self.separator, Value::from(name)), "");
+    }
+
+    fn close(&mut self) {
+        self.write("}", ",");
+    }
+
+    fn write(&mut self, text: &str, next_separator: &'static str) {
+        self.encoder.write_all(text.as_bytes()).expect("a Vec takes all bytes");
+        self.separator = next_separator;
     }
 
     fn finish(mut self) -> Vec<u8> {
-        write!(self.encoder, "}}").expect("a Vec takes all bytes");
+        self.close();
         self.encoder.finish().expect("a Vec takes all bytes")
     }
 }
@@ -346,7 +352,7 @@ mod tests {
     }
 
     fn read(document: &Document) -> Value {
-        serde_json::from_slice(&document.body().unwrap()).unwrap()
+        serde_json::from_reader(std::io::BufReader::new(document.inflate())).unwrap()
     }
 
     /// Every `$ref` in the document leads somewhere.
@@ -429,7 +435,8 @@ mod tests {
         assert!(document["definitions"]["com.example.v1.Widget"].is_object());
         let time = &document["definitions"]["io.k8s.apimachinery.pkg.apis.meta.v1.Time"];
         assert_eq!((&time["type"], &time["format"]), (&json!("string"), &json!("date-time")));
-        let protobuf = documents.v2_protobuf().body().unwrap();
+        let mut protobuf = Vec::new();
+        documents.v2_protobuf().inflate().read_to_end(&mut protobuf).unwrap();
         assert!(protobuf.starts_with(b"\x0a\x032.0"));
     }
 }

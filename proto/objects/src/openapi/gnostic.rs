@@ -6,36 +6,35 @@ use serde_json::{Map, Value};
 
 use crate::protobuf::wire::Buffer;
 
-/// Collects paths and definitions, then writes the document around them.
-#[derive(Default)]
-pub(super) struct Document {
-    paths: Buffer,
-    definitions: Buffer,
+/// Returns the beginning of the document. Its paths and definitions follow, each as a piece of its own: a parser merges the
+/// occurrences of a message field (protobuf.dev/programming-guides/encoding, "Last One Wins"), so no total length is needed.
+pub(super) fn head(title: &str, version: &str) -> Vec<u8> {
+    let mut out = Buffer::default();
+    out.bytes_field(1, b"2.0");
+    nested(&mut out, 2, |out| {
+        out.bytes_field(1, title.as_bytes());
+        out.bytes_field(2, version.as_bytes());
+    });
+    out.bytes
 }
 
-impl Document {
-    pub fn path(&mut self, name: &str, item: &Value) {
-        nested(&mut self.paths, 2, |out| {
+/// Returns the field `paths` with one path.
+pub(super) fn path(name: &str, item: &Value) -> Vec<u8> {
+    let mut out = Buffer::default();
+    nested(&mut out, 8, |out| {
+        nested(out, 2, |out| {
             out.bytes_field(1, name.as_bytes());
             nested(out, 2, |out| path_item(out, item));
         });
-    }
+    });
+    out.bytes
+}
 
-    pub fn definition(&mut self, name: &str, schema_value: &Value) {
-        named_schema(&mut self.definitions, name, schema_value);
-    }
-
-    pub fn finish(self, title: &str, version: &str) -> Vec<u8> {
-        let mut out = Buffer::default();
-        out.bytes_field(1, b"2.0");
-        nested(&mut out, 2, |out| {
-            out.bytes_field(1, title.as_bytes());
-            out.bytes_field(2, version.as_bytes());
-        });
-        out.bytes_field(8, &self.paths.bytes);
-        out.bytes_field(9, &self.definitions.bytes);
-        out.bytes
-    }
+/// Returns the field `definitions` with one definition.
+pub(super) fn definition(name: &str, schema: &Value) -> Vec<u8> {
+    let mut out = Buffer::default();
+    nested(&mut out, 9, |out| named_schema(out, name, schema));
+    out.bytes
 }
 
 fn nested(out: &mut Buffer, number: u16, write: impl FnOnce(&mut Buffer)) {

@@ -50,15 +50,17 @@ pub fn encode(value: &Value) -> Result<Bytes, Error> {
     Ok(close(out))
 }
 
-/// Writes an object's own message, without the envelope: for [`wrap`] and [`encode_list`], to be kept beside it.
-pub fn encode_message(value: &Value) -> Result<Bytes, Error> {
+/// Writes an object as an item of a list, to stand between the parts of [`list_envelope`].
+pub fn encode_item(value: &Value) -> Result<Vec<u8>, Error> {
     let (api_version, kind) = type_meta(value);
+    let id = encodable(api_version, kind)?;
     let mut out = Buffer::default();
-    Writer::new(schema::builtin()).message(&mut out, value.as_object(), encodable(api_version, kind)?)?;
-    Ok(out.bytes.into())
+    // `metadata` is field 1 of every list, and `items` field 2.
+    out.nested(2, |out| Writer::new(schema::builtin()).message(out, value.as_object(), id))?;
+    Ok(out.bytes)
 }
 
-/// Puts the envelope around a message of [`encode_message`].
+/// Puts the envelope around an object's own message.
 pub fn wrap(api_version: &str, kind: &str, message: &[u8]) -> Bytes {
     let mut out = open(api_version, kind);
     out.bytes.reserve(message.len() + 16);
@@ -66,31 +68,17 @@ pub fn wrap(api_version: &str, kind: &str, message: &[u8]) -> Bytes {
     close(out)
 }
 
-/// Writes a list (`kind` is the list's) of messages that were encoded before.
-pub fn encode_list<'m>(
-    api_version: &str,
-    kind: &str,
-    metadata: &Value,
-    items: impl IntoIterator<Item = &'m [u8]>,
-) -> Result<Bytes, Error> {
-    let id = encodable(api_version, kind)?;
-    let definitions = schema::builtin();
-    let mut head = Buffer::default();
-    let mut only_metadata = Map::new();
-    only_metadata.insert("metadata".to_owned(), metadata.clone());
-    // `metadata` is field 1 of every list, `items` field 2; an empty list writes none of the latter.
-    Writer::new(definitions).message(&mut head, Some(&only_metadata), id)?;
-    let items: Vec<&[u8]> = items.into_iter().collect();
-    let length = head.bytes.len() + items.iter().map(|item| 1 + varint_length(item.len()) + item.len()).sum::<usize>();
-    let mut out = open(api_version, kind);
-    out.bytes.reserve(length + 16);
-    out.tag(2, LENGTH);
-    out.varint(length as u64);
-    out.bytes.extend_from_slice(&head.bytes);
-    for item in items {
-        out.bytes_field(2, item);
-    }
-    Ok(close(out))
+/// Returns the bytes before and after the items of a list, so that it can be sent in pieces. `empty` is the list without items, and
+/// `items_length` is the length of all that [`encode_item`] makes of them.
+pub fn list_envelope(empty: &Value, items_length: usize) -> Result<(Vec<u8>, Bytes), Error> {
+    let (api_version, kind) = type_meta(empty);
+    let mut metadata = Buffer::default();
+    Writer::new(schema::builtin()).message(&mut metadata, empty.as_object(), encodable(api_version, kind)?)?;
+    let mut head = open(api_version, kind);
+    head.tag(2, LENGTH);
+    head.varint((metadata.bytes.len() + items_length) as u64);
+    head.bytes.extend_from_slice(&metadata.bytes);
+    Ok((head.bytes, close(Buffer::default())))
 }
 
 /// One frame of a watch stream (`application/vnd.kubernetes.protobuf;stream=watch`): four bytes of length, then a

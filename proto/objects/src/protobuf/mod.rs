@@ -12,6 +12,6 @@ pub(crate) mod wire;
 mod write;
 
 pub use self::envelope::{
-    MEDIA_TYPE, can_encode, decode, decode_as, encode, encode_list, encode_message, encode_watch_event, wrap,
+    MEDIA_TYPE, can_encode, decode, decode_as, encode, encode_item, encode_watch_event, list_envelope, wrap,
 };
 pub use self::error::Error;

@@ -144,9 +144,11 @@ fn lists_and_watch_frames_are_assembled_from_parts() {
         decode(&mut value, schema, FieldValidation::Strict).expect("a valid pod");
         value
     };
-    let parts: Vec<_> = ["a", "b"].map(|name| protobuf::encode_message(&pod(name)).expect("a pod")).into();
+    let items = ["a", "b"].map(|name| protobuf::encode_item(&pod(name)).expect("a pod")).concat();
     let metadata = json!({"resourceVersion": "7", "continue": "x"});
-    let list = protobuf::encode_list("v1", "PodList", &metadata, parts.iter().map(AsRef::as_ref)).expect("a list");
+    let empty = json!({"apiVersion": "v1", "kind": "PodList", "metadata": metadata, "items": []});
+    let (head, tail) = protobuf::list_envelope(&empty, items.len()).expect("a list");
+    let list = [&head[..], &items, &tail].concat();
     let read = protobuf::decode(&list).expect("a list");
     assert_eq!(read["metadata"], metadata);
     assert_eq!(read["items"][1]["metadata"]["name"], "b");
@@ -155,8 +157,7 @@ fn lists_and_watch_frames_are_assembled_from_parts() {
     });
     assert_eq!(protobuf::encode(&whole).expect("a list"), list);
 
-    let object = protobuf::wrap("v1", "Pod", &parts[0]);
-    assert_eq!(protobuf::encode(&pod("a")).expect("a pod"), object);
+    let object = protobuf::encode(&pod("a")).expect("a pod");
     let frame = protobuf::encode_watch_event("ADDED", &object);
     assert_eq!(u32::from_be_bytes([frame[0], frame[1], frame[2], frame[3]]) as usize, frame.len() - 4);
     let event = protobuf::wrap("v1", "WatchEvent", &frame[4..]);
