@@ -10,7 +10,7 @@ use keelson_wire::api::{CallRequest, CallResponse, WatchRequest, WatchResponse};
 use tonic::transport::{Channel, Endpoint};
 
 use crate::authorization::Modes;
-use crate::cache::Cache;
+use crate::cache::{Cache, Memory};
 use crate::listeners::calls::Calls;
 use crate::listeners::gate::Gate;
 use crate::metrics::Metrics;
@@ -37,8 +37,9 @@ impl Server {
         // Their tasks fail only by a panic, which the caller sees for itself.
         let store = Store::start(Endpoints::new(&options.etcd_servers, &StoreTls::default())?.through(connect), drop);
         let (filled, fill) = tokio::sync::oneshot::channel::<()>();
-        let cache =
-            Cache::start(&registry, &store, metrics.clone(), process.health.check("etcd"), || drop(filled), drop);
+        let (memory, check) =
+            (Memory::new(options.scratch_dir.clone(), options.machine_memory), process.health.check("etcd"));
+        let cache = Cache::start(&registry, &store, metrics.clone(), memory, check, || drop(filled), drop);
         let authorizer = Modes::configured(Default::default(), &registry, &cache);
         let ground = Parts::load(options, Default::default())?.assemble(
             options,

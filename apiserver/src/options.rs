@@ -8,6 +8,7 @@ use std::{
 
 use clap::{ArgAction, Parser};
 use ipnet::IpNet;
+use keelson_objects::quantity::Quantity;
 use keelson_process::TelemetryOptions;
 
 /// Keelson's API server: Kubernetes' API over an etcd v3 store
@@ -144,6 +145,14 @@ pub struct Options {
     #[arg(long, default_value_t = 200)]
     pub max_mutating_requests_inflight: usize,
 
+    /// Directory on a disk for the unnamed, encrypted file that holds the cached objects for which there is no room in memory
+    #[arg(long, value_name = "DIR", default_value = "/var/tmp")]
+    pub scratch_dir: PathBuf,
+
+    /// Memory from which the limits of the cluster's objects are derived [default: the machine's, or the limit of the server's cgroup]
+    #[arg(long, value_name = "QUANTITY", value_parser = parse_memory)]
+    pub machine_memory: Option<usize>,
+
     /// Number of threads that serve the REST API; 0 means one for each CPU
     #[arg(long, default_value_t = 0)]
     pub workers: usize,
@@ -163,6 +172,11 @@ impl Options {
             .or_else(|| host_address(self.service_cluster_ip_range))
             .unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST))
     }
+}
+
+fn parse_memory(text: &str) -> Result<usize, &'static str> {
+    let bytes = Quantity::from_value(&text.into()).ok().and_then(|quantity| usize::try_from(quantity.value()).ok());
+    bytes.filter(|bytes| *bytes >= 1 << 20).ok_or("expected a quantity with its unit, such as 4Gi")
 }
 
 /// Asks the kernel which source address it would use in the family of the `kubernetes` Service; nothing is sent.

@@ -14,7 +14,7 @@ use crate::{
     authentication::{Authenticator, Issuer, Verifier},
     authorization::{self, Modes},
     basics, bootstrap,
-    cache::Cache,
+    cache::{Cache, Memory},
     cluster::Shared,
     credentials,
     custom::Custom,
@@ -114,7 +114,8 @@ pub(crate) async fn serve(
     let ready = move || {
         let _ = filled.send(());
     };
-    let cache = Cache::start(&registry, &store, metrics.clone(), store_check, ready, fail(&process));
+    let memory = Memory::new(options.scratch_dir.clone(), options.machine_memory);
+    let cache = Cache::start(&registry, &store, metrics.clone(), memory, store_check, ready, fail(&process));
     if options.etcd_compaction_interval > 0 {
         let interval = Duration::from_secs(options.etcd_compaction_interval);
         keelson_process::spawn(crate::storage::compaction::run(store.clone(), cache.clone(), interval));

@@ -8,6 +8,8 @@ pub struct Options {
     pub resource_version: String,
     pub resource_version_match: String,
     pub limit: i64,
+    /// A page also ends before it has more JSON than this, unless it would be empty. The gRPC listener sets it, not a client.
+    pub page_bytes: Option<usize>,
     pub continue_token: String,
     pub send_initial_events: Option<bool>,
     pub allow_watch_bookmarks: bool,

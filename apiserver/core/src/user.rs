@@ -17,6 +17,8 @@ impl User {
     pub const UNAUTHENTICATED: &'static str = "system:unauthenticated";
 
     pub const ANONYMOUS: &'static str = "system:anonymous";
+    /// The name under which the API server acts on its own account.
+    pub const API_SERVER: &'static str = "system:apiserver";
     /// The group of node agents, and what their names begin with; the node follows.
     pub const NODES: &'static str = "system:nodes";
     pub const NODE: &'static str = "system:node:";
@@ -48,7 +50,7 @@ impl User {
 
     /// The API server's own identity, for what it does on its own account.
     pub fn api_server() -> User {
-        User::new("system:apiserver", &[User::MASTERS, User::AUTHENTICATED])
+        User::new(Self::API_SERVER, &[User::MASTERS, User::AUTHENTICATED])
     }
 }
 

@@ -255,7 +255,7 @@ async fn a_slow_client_gets_every_event_whole_and_its_watch_ends_in_time() {
         assert_eq!(event["object"]["metadata"]["name"], format!("m{index}"));
         assert!(event["object"]["data"]["k"] == value(index), "the value of m{index}");
     }
-    let short = format!("{MAPS}?watch=1&resourceVersion=0&sendInitialEvents=false&timeoutSeconds=1");
+    let short = format!("{path}&timeoutSeconds=1");
     let mut events = Events::new(client.open(Method::GET, &short, &[], "").await.into_body());
     let end = tokio::time::timeout(Duration::from_secs(60), events.next()).await.expect("it ends");
     assert_eq!(end, None);

@@ -32,6 +32,8 @@ use public_keys::Key;
 
 /// How many verified tokens are cached. The cache is cleared when it is full.
 const TOKEN_CACHE_CAPACITY: usize = 4096;
+/// A pod's token has about 1,200 bytes. One that many audiences make longer than this is verified each time.
+const MAX_CACHED_TOKEN_BYTES: usize = 4096;
 const USER_PREFIX: &str = User::SERVICE_ACCOUNT;
 
 /// Verifies service account tokens: their signature, expiry and audience, and the objects that they are bound to.
@@ -202,6 +204,9 @@ impl Verifier {
         }
         let named = keys.all.iter().filter(|key| key_id.as_ref().is_none_or(|id| *id == key.id));
         let verified = Arc::new(self.verify(token, named)?);
+        if token.len() > MAX_CACHED_TOKEN_BYTES {
+            return Some(verified);
+        }
         let mut token_cache = keys.token_cache.write();
         if token_cache.len() >= TOKEN_CACHE_CAPACITY {
             token_cache.clear();

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use super::{Cache, Event, Snapshot, entry::Slot, kind_cache::KindCache};
+use super::{Cache, Event, Snapshot, kind_cache::KindCache};
 
 /// Changes of one revision or of several that follow each other, in their order. Whoever makes them visible holds
 /// [`Cache::feed`] all the while.
@@ -30,16 +30,15 @@ impl Changes {
         };
         let entry = match stored.map(read) {
             Some(None) => return self.interrupted.push(kind_cache.kind.index),
-            entry => entry.flatten().map(Arc::new),
+            entry => entry.flatten().map(|entry| kind_cache.admit(entry)),
         };
         if !snapshot.undecryptable.is_empty() {
             snapshot.undecryptable.remove(key);
         }
         let previous = match &entry {
-            Some(entry) => snapshot.slots.insert(Slot(entry.clone())),
-            None => snapshot.slots.remove(key),
+            Some(entry) => snapshot.insert(entry.clone()),
+            None => snapshot.remove(key),
         };
-        let previous = previous.map(|slot| slot.0);
         if entry.is_some() || previous.is_some() {
             events.push(Event::new(revision, entry, previous));
         }

@@ -58,7 +58,9 @@ async fn convert(kind: &Kind, converter: &dyn Converter, mut rest: &[Arc<Entry>]
         }
         let converted = converter.convert(objects, &kind.api_version()).await?;
         for ((entry, foreign), object) in asked.into_iter().zip(converted) {
-            let own = decode(kind, entry.key(), &encode(&object), entry.revision()).map_err(StatusError::internal)?;
+            let mut own =
+                decode(kind, entry.key(), &encode(&object), entry.revision()).map_err(StatusError::internal)?;
+            own.json.admit_beside(&entry.json);
             foreign.converted.get_or_init(|| Arc::new(own));
         }
     }

@@ -200,7 +200,7 @@ mod tests {
         ];
         for (stored, expected) in table {
             let entry = decode(&config_map(), "ns/x", stored.as_bytes(), 7).unwrap();
-            assert_eq!(entry.json(), expected);
+            assert_eq!(entry.to_json(), expected);
             assert_eq!(entry.json_at(123), expected.replace("\"7\"", "\"123\""));
         }
     }

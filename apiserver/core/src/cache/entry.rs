@@ -8,7 +8,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use keelson_objects::{selector::label::Labels, status::StatusError};
 use serde_json::Value;
 
-use super::{compressed::Json, texts::Texts};
+use super::{json::Json, texts::Texts};
 use crate::registry::Kind;
 
 /// Immutable; shared by the cache, lists, watchers and writers.
@@ -66,14 +66,10 @@ impl Entry {
         self.revision
     }
 
-    /// The encoded object with its resourceVersion.
+    /// Returns the encoded object with its resourceVersion. It may be decompressed or read from the scratch file for this call, so do
+    /// not keep the results of many entries.
     pub fn to_json(&self) -> Bytes {
         self.json.bytes()
-    }
-
-    /// The same as a reference. The object then stays uncompressed in memory, so the server itself calls [`to_json`](Self::to_json).
-    pub fn json(&self) -> &Bytes {
-        self.json.lend()
     }
 
     pub fn json_length(&self) -> usize {
@@ -110,6 +106,11 @@ impl Entry {
 
     pub(super) fn bytes(&self) -> usize {
         self.json_length() + self.key.len() + 128
+    }
+
+    /// Returns the length of what selectors read, which always stays in memory.
+    pub(super) fn index_bytes(&self) -> usize {
+        self.key.len() + self.labels.bytes() + self.fields.bytes()
     }
 }
 

@@ -1,11 +1,17 @@
-//! One committed change of one object, encoded at most once for each way to show it.
+//! One committed change of one object, whose watchers share each way to show it.
+//!
+//! The encodings of a small object stay with the event. Those of a large one last only while some watcher is sending them, because
+//! the ring would otherwise hold a further copy of every large object that was created.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use parking_lot::Mutex;
 
-use super::Entry;
+use super::{Entry, memory::LARGE_BYTES};
+
+/// The number of plain JSON among the forms of [`Event::view`].
+const PLAIN_FORM: u8 = u8::MAX;
 
 /// How a watcher sees a change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,7 +50,18 @@ pub struct Event {
 struct View {
     key: (Change, u8),
     made_at: i64,
-    bytes: Bytes,
+    bytes: Weak<Bytes>,
+    /// This keeps a small view alive.
+    _kept: Option<Arc<Bytes>>,
+}
+
+/// One watcher's hold on the bytes of a view.
+struct Shared(Arc<Bytes>);
+
+impl AsRef<[u8]> for Shared {
+    fn as_ref(&self) -> &[u8] {
+        &self.0
+    }
 }
 
 impl Event {
@@ -76,6 +93,7 @@ impl Event {
     pub fn object(&self, change: Change) -> Bytes {
         match (change, &self.current, &self.previous) {
             (Change::Added | Change::Modified, Some(current), _) => current.to_json(),
+            (_, _, Some(previous)) if self.is_large() => previous.json_at(self.revision),
             (_, _, Some(previous)) => self.deleted.get_or_init(|| previous.json_at(self.revision)).clone(),
             // Only a delete of something that was never seen has neither, and the feed makes no such event.
             _ => Bytes::from_static(b"{}"),
@@ -91,20 +109,30 @@ impl Event {
 
     /// The same as a chunk of an HTTP/1.1 message (RFC 9112, section 7.1).
     pub fn chunk(&self, change: Change) -> Bytes {
-        self.chunks[change as usize].get_or_init(|| chunk(&frame(change.name(), &self.object(change)))).clone()
+        let make = || chunk(&frame(change.name(), &self.object(change)));
+        if self.is_large() {
+            return self.view(change, PLAIN_FORM, 0, make);
+        }
+        self.chunks[change as usize].get_or_init(make).clone()
+    }
+
+    fn is_large(&self) -> bool {
+        self.current.iter().chain(&self.previous).any(|entry| entry.json_length() >= LARGE_BYTES)
     }
 
     /// The change in another form than plain JSON, made by the first watcher that wants it. `form` numbers the forms; one that
     /// tells ages is made again when `now` is another.
     pub fn view(&self, change: Change, form: u8, now: i64, make: impl FnOnce() -> Bytes) -> Bytes {
         let (key, mut views) = ((change, form), self.views.lock());
-        if let Some(view) = views.iter().find(|view| view.key == key && view.made_at == now) {
-            return view.bytes.clone();
-        }
-        let bytes = make();
-        views.retain(|view| view.key != key);
-        views.push(View { key, made_at: now, bytes: bytes.clone() });
-        bytes
+        let known = views.iter().find(|view| view.key == key && view.made_at == now);
+        let bytes = known.and_then(|view| view.bytes.upgrade()).unwrap_or_else(|| {
+            let bytes = Arc::new(make());
+            let _kept = (bytes.len() < LARGE_BYTES).then(|| bytes.clone());
+            views.retain(|view| view.key != key);
+            views.push(View { key, made_at: now, bytes: Arc::downgrade(&bytes), _kept });
+            bytes
+        });
+        if bytes.len() < LARGE_BYTES { Bytes::clone(&bytes) } else { Bytes::from_owner(Shared(bytes)) }
     }
 
     /// What the ring accounts for this event: what nothing else keeps alive.
@@ -134,4 +162,23 @@ pub fn frame(kind: &str, object: &[u8]) -> Bytes {
     line.put_slice(object);
     line.put_slice(b"}\n");
     line.freeze()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cache::decode;
+    use crate::registry::Kind;
+
+    #[test]
+    fn the_frame_of_a_large_object_is_shared_while_it_is_sent_and_no_longer() {
+        let stored = format!(r#"{{"metadata":{{}},"data":{{"a":"{}"}}}}"#, "x".repeat(LARGE_BYTES));
+        let entry = decode(&Kind::new("", "v1", "ConfigMap", "configmaps"), "a/b", stored.as_bytes(), 1).unwrap();
+        let event = Event::new(1, Some(Arc::new(entry)), None);
+        let frames = [event.frame(Change::Added), event.frame(Change::Added)];
+        assert_eq!(frames[0].as_ptr(), frames[1].as_ptr());
+        drop(frames);
+        assert_eq!(event.views.lock()[0].bytes.strong_count(), 0);
+        assert_eq!(event.frame(Change::Added), frame("ADDED", &event.object(Change::Added)));
+    }
 }

@@ -20,7 +20,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Streaming, metadata::MetadataValue, transport::Channel};
 
-use super::{Cache, Snapshot, changes::Changes, pages, undecryptable};
+use super::{Cache, Snapshot, changes::Changes, undecryptable};
 use crate::storage::{Connection, Error, Store};
 
 /// The key prefix of all API objects in the store.
@@ -78,14 +78,16 @@ async fn feed(cache: &Arc<Cache>, store: &Store, check: &HealthCheck, ready: &mu
 async fn fill(cache: &Cache, store: &Store) -> Result<(), Error> {
     let kinds = cache.kinds.load_full();
     let mut snapshots = vec![Snapshot::default(); kinds.all().len()];
-    let revision = pages::read(store, ROOT, 0, |pair| {
-        let Ok(key) = std::str::from_utf8(&pair.key) else { return };
-        let (found, key) = kinds.find(key);
-        for index in found {
-            snapshots[*index].take_listed(&kinds.all()[*index], key, &pair.value, pair.mod_revision);
-        }
-    })
-    .await?;
+    let revision = store
+        .pages_with_prefix(ROOT, 0)
+        .for_each(|pair| {
+            let Ok(key) = std::str::from_utf8(&pair.key) else { return };
+            let (found, key) = kinds.find(key);
+            for index in found {
+                snapshots[*index].take_listed(&kinds.all()[*index], key, &pair.value, pair.mod_revision);
+            }
+        })
+        .await?;
     let mut feed = cache.feed.lock();
     if feed.listings == 0 {
         for (kind_cache, snapshot) in kinds.all().iter().zip(&snapshots) {

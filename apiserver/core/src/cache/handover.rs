@@ -126,7 +126,7 @@ mod tests {
             handovers.put("n/p".to_owned(), Known::of(&kind, &pod, served, stored.clone()));
             assert!(handovers.take(&kind, "n/p", &stored[1..], 7).is_none(), "another server was faster");
             let entry = handovers.take(&kind, "n/p", &stored, 7).unwrap();
-            assert_eq!(entry.json(), decode::decode(&kind, "n/p", &stored, 7).unwrap().json());
+            assert_eq!(entry.to_json(), decode::decode(&kind, "n/p", &stored, 7).unwrap().to_json());
             assert_eq!((entry.traceparent(), entry.field(&kind, "status.phase")), (Some("00-1"), Some("Running")));
             assert!(handovers.take(&kind, "n/p", &stored, 8).is_none());
         }

@@ -6,7 +6,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use super::{Cache, Snapshot, changes::Changes, kind_cache::KindCache, kinds::Kinds, pages};
+use super::{Cache, Snapshot, changes::Changes, json::Json, kind_cache::KindCache, kinds::Kinds};
 use crate::{
     registry::Kind,
     storage::{Error, Store},
@@ -17,7 +17,8 @@ const PAUSE: Duration = Duration::from_millis(50);
 impl Cache {
     /// Adds kinds, and comes back when they are filled.
     pub async fn add(&self, store: &Store, kinds: &[Arc<Kind>]) {
-        let added: Vec<_> = kinds.iter().map(|kind| Arc::new(KindCache::missing(kind.clone()))).collect();
+        let missing = |kind: &Arc<Kind>| Arc::new(KindCache::missing(kind.clone(), self.memory.clone()));
+        let added: Vec<_> = kinds.iter().map(missing).collect();
         self.change_kinds(|all| all.iter().chain(&added).cloned().collect());
         // Versions of one resource are read together.
         for all in added.chunk_by(|left, right| left.kind.storage_prefix == right.kind.storage_prefix) {
@@ -43,14 +44,16 @@ impl Cache {
             };
             let mut snapshots = vec![Snapshot::default(); kinds.len()];
             let prefix = &kinds[0].kind.storage_prefix;
-            let revision = pages::read(store, prefix, 0, |pair| {
-                let key = std::str::from_utf8(&pair.key).ok().and_then(|key| key.strip_prefix(&**prefix));
-                let Some(key) = key else { return };
-                for (kind_cache, snapshot) in kinds.iter().zip(&mut snapshots) {
-                    snapshot.take_listed(kind_cache, key, &pair.value, pair.mod_revision);
-                }
-            })
-            .await?;
+            let revision = store
+                .pages_with_prefix(prefix, 0)
+                .for_each(|pair| {
+                    let key = std::str::from_utf8(&pair.key).ok().and_then(|key| key.strip_prefix(&**prefix));
+                    let Some(key) = key else { return };
+                    for (kind_cache, snapshot) in kinds.iter().zip(&mut snapshots) {
+                        snapshot.take_listed(kind_cache, key, &pair.value, pair.mod_revision);
+                    }
+                })
+                .await?;
             let feed = self.feed.lock();
             let is_whole = feed.is_filled && feed.listings == listings;
             for (kind_cache, mut snapshot) in kinds.iter().zip(snapshots) {
@@ -59,7 +62,8 @@ impl Cache {
                     let missed = kind_cache.reset(snapshot, revision);
                     let mut changes = Changes::default();
                     for missed in missed {
-                        changes.add(kind_cache, &missed.key, missed.stored.as_deref(), missed.revision);
+                        let stored = missed.stored.as_ref().map(Json::bytes);
+                        changes.add(kind_cache, &missed.key, stored.as_deref(), missed.revision);
                     }
                     changes.publish(self, self.revision());
                 }

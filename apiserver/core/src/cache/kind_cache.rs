@@ -7,26 +7,27 @@ use std::{
         Arc,
         atomic::{AtomicBool, AtomicI64, Ordering},
     },
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use arc_swap::ArcSwap;
+use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
-use tokio::sync::watch as channel;
+use tokio::{sync::watch as channel, time::Instant};
 
 use super::{
-    Entry, Event, Snapshot,
-    compressed::Compressor,
+    Entry, Event, Memory, Snapshot,
     handover::Handovers,
     head::Heads,
+    json::{Compressor, Json},
     listeners::{Listener, Listening},
+    memory::Footprint,
+    ring::{self, Aged, Ring, TooOld},
 };
 use crate::registry::Kind;
 
-/// Events that a ring holds.
-const RING_EVENTS: usize = 16 * 1024;
-/// Bytes that a ring may keep alive beyond what the snapshot holds.
-const RING_BYTES: usize = 16 << 20;
+/// From so many objects on, a kind's objects are compressed when their events expire.
+const MANY_OBJECTS: usize = 1024;
 /// Snapshots that are kept for paging, and for how long (etcd's compaction keeps five minutes upstream).
 const KEPT_SNAPSHOTS: usize = 16;
 const KEPT_TIME: Duration = Duration::from_secs(300);
@@ -34,6 +35,8 @@ const KEPT_TIME: Duration = Duration::from_secs(300);
 pub(super) struct KindCache {
     pub kind: Arc<Kind>,
     current: ArcSwap<Snapshot>,
+    memory: Arc<Memory>,
+    footprint: Footprint,
     ring: RwLock<Ring>,
     compressor: Mutex<Compressor>,
     heads: Heads,
@@ -50,7 +53,7 @@ pub(super) struct KindCache {
 pub(super) struct Missed {
     pub key: Box<str>,
     /// None: deleted.
-    pub stored: Option<Box<[u8]>>,
+    pub stored: Option<Json>,
     pub revision: i64,
 }
 
@@ -61,15 +64,6 @@ enum Filling {
     Done(i64),
 }
 
-struct Ring {
-    events: VecDeque<Arc<Event>>,
-    /// The sequence number of the first event.
-    base: u64,
-    /// Every change after this revision is in the ring.
-    floor: i64,
-    bytes: usize,
-}
-
 struct Kept {
     snapshot: Arc<Snapshot>,
     /// The revision of the list in the response.
@@ -77,29 +71,24 @@ struct Kept {
     since: Instant,
 }
 
-/// The cursor points to what is no longer in the ring.
-#[derive(Debug, PartialEq)]
-pub(super) struct TooOld {
-    pub floor: i64,
-}
-
 impl KindCache {
     /// One that takes changes from the first on.
-    pub fn new(kind: Arc<Kind>) -> KindCache {
-        KindCache::with(kind, Filling::Done(0))
+    pub fn new(kind: Arc<Kind>, memory: Arc<Memory>) -> KindCache {
+        KindCache::with(kind, memory, Filling::Done(0))
     }
 
     /// One that lacks what is stored.
-    pub fn missing(kind: Arc<Kind>) -> KindCache {
-        KindCache::with(kind, Filling::Missing(Vec::new()))
+    pub fn missing(kind: Arc<Kind>, memory: Arc<Memory>) -> KindCache {
+        KindCache::with(kind, memory, Filling::Missing(Vec::new()))
     }
 
-    fn with(kind: Arc<Kind>, filling: Filling) -> KindCache {
-        let ring = Ring { events: VecDeque::new(), base: 0, floor: 0, bytes: 0 };
+    fn with(kind: Arc<Kind>, memory: Arc<Memory>, filling: Filling) -> KindCache {
         KindCache {
+            footprint: Footprint::of(&kind),
             kind,
             current: ArcSwap::default(),
-            ring: RwLock::new(ring),
+            memory,
+            ring: RwLock::default(),
             compressor: Mutex::default(),
             heads: Heads::default(),
             kept: Mutex::default(),
@@ -126,7 +115,9 @@ impl KindCache {
         match &mut *self.filling.lock() {
             Filling::Done(reached) => revision > *reached,
             Filling::Missing(missed) => {
-                missed.push(Missed { key: key.into(), stored: stored.map(Box::from), revision });
+                let mut stored = stored.map(|stored| Json::from(Bytes::copy_from_slice(stored)));
+                stored.iter_mut().for_each(|json| json.admit(&self.memory));
+                missed.push(Missed { key: key.into(), stored, revision });
                 false
             }
         }
@@ -144,6 +135,18 @@ impl KindCache {
 
     pub fn current(&self) -> Arc<Snapshot> {
         self.current.load_full()
+    }
+
+    /// Takes an entry that is going to be kept into the accounts of memory.
+    pub fn admit(&self, mut entry: Entry) -> Arc<Entry> {
+        entry.json.admit(&self.memory);
+        Arc::new(entry)
+    }
+
+    fn replace_current(&self, snapshot: Snapshot) {
+        let footprint = self.footprint.bytes(&snapshot);
+        let replaced = self.current.swap(Arc::new(snapshot));
+        self.memory.replace_footprint(self.footprint.bytes(&replaced), footprint);
     }
 
     /// Makes changes that follow the present ones visible, by who holds [`Cache::feed`](super::Cache), and tells all
@@ -167,27 +170,28 @@ impl KindCache {
     /// Returns the ring's new head.
     fn show(&self, snapshot: Snapshot, events: Vec<Event>) -> u64 {
         // The snapshot first: whoever sees an event finds a snapshot that holds it.
-        self.current.store(Arc::new(snapshot));
+        self.replace_current(snapshot);
         let mut ring = self.ring.write();
-        for event in events {
-            ring.bytes += event.cost();
-            ring.events.push_back(Arc::new(event));
-        }
-        let mut aged = Vec::new();
-        while ring.events.len() > RING_EVENTS || (ring.bytes > RING_BYTES && ring.events.len() > 1) {
-            let Some(oldest) = ring.events.pop_front() else { break };
-            ring.bytes -= oldest.cost();
-            ring.base += 1;
-            ring.floor = oldest.revision;
-            aged.extend(oldest.current.clone());
-        }
-        let head = ring.base + ring.events.len() as u64;
+        let (aged, head) = (ring.push(events), ring.head());
         drop(ring);
+        self.compress_current(&aged);
+        head
+    }
+
+    /// Drops the events and the snapshots for paging that are too old.
+    pub fn expire(&self, now: Instant) {
+        self.kept.lock().retain(|kept| now - kept.since < KEPT_TIME);
+        let aged = self.ring.write().expire(now);
+        if self.current.load().len() >= MANY_OBJECTS {
+            self.compress_current(&aged);
+        }
+    }
+
+    fn compress_current(&self, aged: &Aged) {
         let snapshot = self.current.load();
         let is_current =
             |entry: &&Arc<Entry>| snapshot.get(entry.key()).is_some_and(|now| now.revision == entry.revision);
         self.compress(aged.iter().filter(is_current));
-        head
     }
 
     fn compress<'e>(&self, entries: impl Iterator<Item = &'e Arc<Entry>>) {
@@ -199,19 +203,14 @@ impl KindCache {
     /// response is what came while it was not filled.
     pub fn reset(&self, snapshot: Snapshot, floor: i64) -> Vec<Missed> {
         let before = std::mem::replace(&mut *self.filling.lock(), Filling::Done(floor));
-        if snapshot.slots.len() > RING_EVENTS {
+        if snapshot.slots.len() > ring::MAX_EVENTS {
             self.compress(snapshot.slots.iter().map(|slot| &slot.0));
         }
-        self.current.store(Arc::new(snapshot));
-        let head = {
-            let mut ring = self.ring.write();
-            // One number beyond all cursors, so that a watcher at the old head notices the gap.
-            ring.base += ring.events.len() as u64 + 1;
-            ring.events.clear();
-            ring.bytes = 0;
-            ring.floor = floor;
-            ring.base
-        };
+        self.replace_current(snapshot);
+        let mut ring = self.ring.write();
+        ring.reset(floor);
+        let head = ring.head();
+        drop(ring);
         self.kept.lock().clear();
         self.heads.publish(head);
         match before {
@@ -232,26 +231,17 @@ impl KindCache {
 
     /// The cursor from which all changes after `revision` follow.
     pub fn cursor_after(&self, revision: i64) -> Result<u64, TooOld> {
-        let ring = self.ring.read();
-        if revision < ring.floor {
-            return Err(TooOld { floor: ring.floor });
-        }
-        let passed = ring.events.partition_point(|event| event.revision <= revision);
-        Ok(ring.base + passed as u64)
+        self.ring.read().cursor_after(revision)
     }
 
     /// Up to `limit` events from the cursor on.
     pub fn read(&self, cursor: u64, limit: usize, events: &mut Vec<Arc<Event>>) -> Result<(), TooOld> {
-        let ring = self.ring.read();
-        let Some(skip) = cursor.checked_sub(ring.base) else { return Err(TooOld { floor: ring.floor }) };
-        events.extend(ring.events.iter().skip(skip as usize).take(limit).cloned());
-        Ok(())
+        self.ring.read().read(cursor, limit, events)
     }
 
     /// Keeps a snapshot for the pages that follow.
     pub fn keep(&self, snapshot: &Arc<Snapshot>, revision: i64) {
         let mut kept = self.kept.lock();
-        kept.retain(|kept| kept.since.elapsed() < KEPT_TIME);
         if kept.iter().any(|kept| kept.revision == revision) {
             return;
         }
@@ -264,6 +254,12 @@ impl KindCache {
     pub fn kept(&self, revision: i64) -> Option<Arc<Snapshot>> {
         let kept = self.kept.lock();
         kept.iter().find(|kept| kept.revision == revision).map(|kept| kept.snapshot.clone())
+    }
+}
+
+impl Drop for KindCache {
+    fn drop(&mut self) {
+        self.memory.replace_footprint(self.footprint.bytes(&self.current.load()), 0);
     }
 }
 
@@ -280,26 +276,37 @@ mod tests {
     #[test]
     fn an_object_is_compressed_when_its_event_leaves_the_ring() {
         let kind = Arc::new(Kind::new("", "v1", "ConfigMap", "configmaps"));
-        let cache = KindCache::new(kind.clone());
+        let cache = KindCache::new(kind.clone(), Memory::new(std::env::temp_dir(), None));
         let data: String = (0..400).map(|number| (number * 7919).to_string()).collect();
         let stored = format!(r#"{{"metadata":{{}},"data":{{"a":"{data}"}}}}"#);
         let entries =
             [1, 2].map(|at| Arc::new(decode(&kind, &format!("ns/large-{at}"), stored.as_bytes(), at).unwrap()));
         let before = entries[1].to_json();
         let mut snapshot = Snapshot::default();
-        snapshot.slots.extend(entries.iter().cloned().map(crate::cache::entry::Slot));
+        entries.iter().for_each(|entry| drop(snapshot.insert(entry.clone())));
         let created = entries.iter().map(|entry| Event::new(entry.revision, Some(entry.clone()), None));
         cache.publish(snapshot.clone(), created.collect());
         assert!(!entries[1].json.is_compressed());
-        cache.publish(snapshot, (3..3 + RING_EVENTS as i64).map(|revision| event(&kind, revision)).collect());
+        cache.publish(snapshot, (3..3 + ring::MAX_EVENTS as i64).map(|revision| event(&kind, revision)).collect());
         assert!(entries[1].json.is_compressed());
         assert_eq!(entries[1].to_json(), before);
     }
 
     #[test]
+    fn a_snapshot_for_paging_expires_without_another_list() {
+        let kind = Arc::new(Kind::new("", "v1", "ConfigMap", "configmaps"));
+        let cache = KindCache::new(kind, Memory::new(std::env::temp_dir(), None));
+        cache.keep(&Arc::default(), 7);
+        cache.expire(Instant::now());
+        assert!(cache.kept(7).is_some());
+        cache.expire(Instant::now() + KEPT_TIME);
+        assert!(cache.kept(7).is_none());
+    }
+
+    #[test]
     fn a_cursor_meets_every_event_once_or_is_told_that_it_cannot() {
         let kind = Arc::new(Kind::new("", "v1", "ConfigMap", "configmaps"));
-        let cache = KindCache::new(kind.clone());
+        let cache = KindCache::new(kind.clone(), Memory::new(std::env::temp_dir(), None));
         cache.reset(Snapshot::default(), 10);
         assert_eq!(cache.cursor_after(9), Err(TooOld { floor: 10 }));
         let start = cache.cursor_after(10).unwrap();
@@ -309,12 +316,12 @@ mod tests {
         assert_eq!(events.iter().map(|event| event.revision).collect::<Vec<_>>(), [11, 12, 13, 14]);
         assert_eq!(cache.cursor_after(14).unwrap(), start + 4);
 
-        let many = 21..21 + RING_EVENTS as i64;
+        let many = 21..21 + ring::MAX_EVENTS as i64;
         cache.publish(Snapshot::default(), many.map(|revision| event(&kind, revision)).collect());
         assert_eq!(cache.read(start, 1, &mut events), Err(TooOld { floor: 20 }));
         cache.read(cache.cursor_after(20).unwrap(), 1, &mut events).unwrap();
         assert_eq!(events.last().unwrap().revision, 21);
-        let head = cache.cursor_after(20 + RING_EVENTS as i64).unwrap();
+        let head = cache.cursor_after(20 + ring::MAX_EVENTS as i64).unwrap();
         cache.reset(Snapshot::default(), 99_999);
         assert_eq!(cache.read(head, 1, &mut events), Err(TooOld { floor: 99_999 }));
     }

@@ -4,8 +4,9 @@ use std::sync::{Arc, atomic::Ordering};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use keelson_objects::status::StatusError;
+use keelson_wire::mvccpb::KeyValue;
 
-use super::{Cache, Entry, Selection, Snapshot, converted, entry::Slot, pages, token, token::Token};
+use super::{Cache, Entry, Selection, Snapshot, converted, kind_cache::KindCache, token, token::Token};
 use crate::{
     query::Options,
     registry::Kind,
@@ -43,11 +44,6 @@ impl Listing {
     }
 
     /// An item of the list in JSON, behind the brace that opens it: the list tells what it is of.
-    pub fn item<'a>(&self, entry: &'a Entry) -> &'a [u8] {
-        &entry.json()[self.left_out()..]
-    }
-
-    /// The same, and the object can stay compressed in the cache.
     pub fn to_item(&self, entry: &Entry) -> Bytes {
         let mut json = entry.to_json();
         json.advance(self.left_out());
@@ -136,7 +132,7 @@ impl Cache {
                 snapshot.range(&wide.namespace, start).filter(|entry| wide.matches(entry)).cloned().collect();
             converted::all(kind, &mut candidates).await?;
         }
-        let mut listing = self.page(kind, selection, options.limit, start, &snapshot, revision);
+        let mut listing = self.page(kind, selection, options, start, &snapshot, revision);
         converted::all(kind, &mut listing.entries).await?;
         Ok(listing)
     }
@@ -154,12 +150,13 @@ impl Cache {
         &self,
         kind: &Arc<Kind>,
         selection: &Selection,
-        limit: i64,
+        options: &Options,
         start: Option<&str>,
         snapshot: &Arc<Snapshot>,
         revision: i64,
     ) -> Listing {
-        let limit = usize::try_from(limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX);
+        let limit = usize::try_from(options.limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX);
+        let (max_bytes, mut bytes) = (options.page_bytes.unwrap_or(usize::MAX), 0);
         let mut entries = Vec::new();
         let mut more = false;
         let mut remaining = None;
@@ -171,7 +168,8 @@ impl Cache {
                 if !selection.matches(entry) {
                     continue;
                 }
-                if entries.len() == limit {
+                bytes += entry.json_length();
+                if entries.len() == limit || (bytes > max_bytes && !entries.is_empty()) {
                     more = true;
                     break;
                 }
@@ -194,7 +192,7 @@ impl Cache {
     async fn exact(&self, store: &Store, kind: &Arc<Kind>, revision: i64) -> Result<Arc<Snapshot>, Error> {
         // A token expires with the store's history, whichever server is asked and whatever that still holds.
         if revision < self.compacted.load(Ordering::Relaxed) {
-            return historic(store, kind, revision).await.map(Arc::new);
+            return historic(store, &self.of(kind), revision).await.map(Arc::new);
         }
         let (present, present_revision) = self.newest(kind);
         if present_revision == revision || present.revision <= revision && revision <= present_revision {
@@ -203,7 +201,7 @@ impl Cache {
         if let Some(kept) = self.of(kind).kept(revision) {
             return Ok(kept);
         }
-        let snapshot = Arc::new(historic(store, kind, revision).await?);
+        let snapshot = Arc::new(historic(store, &self.of(kind), revision).await?);
         self.of(kind).keep(&snapshot, revision);
         Ok(snapshot)
     }
@@ -233,15 +231,20 @@ fn state(options: &Options, token: Option<&Token>) -> Result<State, StatusError>
     }
 }
 
+/// Reads a kind from the store's history. The objects that have not changed since then are shared with the cache.
 #[keelson_process::boxed]
-async fn historic(store: &Store, kind: &Kind, revision: i64) -> Result<Snapshot, Error> {
+async fn historic(store: &Store, cached: &KindCache, revision: i64) -> Result<Snapshot, Error> {
+    let (kind, present) = (&cached.kind, cached.current());
     let mut snapshot = Snapshot { revision, ..Snapshot::default() };
-    pages::read(store, &kind.storage_prefix, revision, |pair| {
+    let take = |pair: KeyValue| {
         let key = std::str::from_utf8(&pair.key).ok().and_then(|key| key.strip_prefix(&*kind.storage_prefix));
-        if let Some(entry) = key.and_then(|key| snapshot.read(kind, key, &pair.value, pair.mod_revision)) {
-            snapshot.slots.insert(Slot(Arc::new(entry)));
+        let Some(key) = key else { return };
+        let unchanged = present.get(key).filter(|entry| entry.revision() == pair.mod_revision);
+        let read = || snapshot.read(kind, key, &pair.value, pair.mod_revision).map(|entry| cached.admit(entry));
+        if let Some(entry) = unchanged.or_else(read) {
+            snapshot.insert(entry);
         }
-    })
-    .await?;
+    };
+    store.pages_with_prefix(&kind.storage_prefix, revision).for_each(take).await?;
     Ok(snapshot)
 }

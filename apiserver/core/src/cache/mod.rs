@@ -3,7 +3,8 @@
 //! One watch on `/registry/` feeds all kinds, so the cache has one revision: it holds all that was committed up to it.
 //! (A lone write of this process does not wait for that watch: `own_write.rs`.)
 //! - A kind's objects are a persistent ordered set of shared [`Entry`]s: a reader takes a snapshot and walks it without a lock.
-//!   Those that have not changed for long are compressed (`compressed.rs`).
+//!   Those that have not changed for long are compressed (`json.rs`), and what exceeds a share of the machine's memory is in
+//!   a scratch file (`memory.rs`).
 //! - A kind's recent events are a bounded ring. A watcher is a cursor into it and has no queue of its own; one that
 //!   falls behind the ring's end is told so (410), never cut off silently.
 //! - A consistent read asks the store how far it is (one question for all readers of a moment) and waits
@@ -12,7 +13,6 @@
 
 mod canonical;
 mod changes;
-mod compressed;
 pub mod converted;
 mod decode;
 mod derived;
@@ -24,16 +24,20 @@ mod follower;
 mod handover;
 mod head;
 mod joining;
+mod json;
 mod kind_cache;
 mod kinds;
 mod listeners;
 mod listing;
+mod machine;
 mod managed_fields;
+mod memory;
 pub(crate) mod node_view;
 mod outline;
 mod own_write;
-mod pages;
 mod read_index;
+mod ring;
+mod scratch;
 mod selection;
 mod snapshot;
 pub mod tap;
@@ -64,6 +68,7 @@ pub use event::{Change, Event, frame};
 pub(crate) use handover::Handover;
 pub use listeners::{Listener, Listening};
 pub use listing::Listing;
+pub use memory::{Memory, Usage};
 pub use selection::Selection;
 pub use snapshot::Snapshot;
 pub use trace::without_trace;
@@ -83,9 +88,12 @@ use read_index::ReadIndex;
 const WATCHES: usize = 50_000;
 /// How long upstream waits for a resourceVersion that the cache has not reached.
 const FUTURE_REVISION_TIMEOUT: Duration = Duration::from_secs(3);
+/// How often old events and snapshots are dropped.
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(30);
 
 pub struct Cache {
     kinds: ArcSwap<Kinds>,
+    memory: Arc<Memory>,
     revision: channel::Sender<i64>,
     /// Held by whoever makes changes visible.
     feed: Mutex<Feed>,
@@ -109,33 +117,52 @@ struct Feed {
 
 impl Cache {
     /// An empty cache over the kinds, and its feed, which runs until the process ends. `ready` is called when the first
-    /// fill is complete, `failed` if the feed ends; `store_check` says whether the store is heard.
+    /// fill is complete, `failed` if the feed ends or the scratch file is damaged; `store_check` says whether the store is heard.
     pub fn start(
         registry: &Registry,
         store: &Store,
         metrics: Metrics,
+        memory: Arc<Memory>,
         store_check: HealthCheck,
         ready: impl FnOnce() + Send + 'static,
         failed: impl FnOnce(String) + Send + 'static,
     ) -> Arc<Cache> {
-        let cache = Cache::new(registry, store, metrics);
+        let cache = Cache::new(registry, store, metrics, memory);
         let feed = keelson_process::spawn(feed::run(cache.clone(), store.clone(), store_check, Box::new(ready)));
+        let watched = cache.clone();
         keelson_process::spawn(async move {
-            if let Err(error) = feed.await {
-                failed(format!("the watch cache failed: {error}"));
+            tokio::select! {
+                Err(error) = feed => failed(format!("the watch cache failed: {error}")),
+                damage = watched.memory.damaged() => failed(format!("the watch cache must be filled again: {damage}")),
+                () = keelson_process::supervised!("cache-expiry", watched.expire_regularly()) => {}
             }
         });
         cache
     }
 
-    fn new(registry: &Registry, store: &Store, metrics: Metrics) -> Arc<Cache> {
-        let kinds = registry.present();
-        let all = Kinds::new(kinds.iter().map(|kind| Arc::new(KindCache::new(kind.clone()))).collect());
+    /// Gives back what is kept only for a while, also when no request comes.
+    async fn expire_regularly(&self) {
+        loop {
+            tokio::time::sleep(EXPIRY_INTERVAL).await;
+            self.memory.measure_machine();
+            let now = tokio::time::Instant::now();
+            self.kinds.load_full().all().iter().for_each(|kind_cache| kind_cache.expire(now));
+        }
+    }
+
+    pub fn memory(&self) -> &Memory {
+        &self.memory
+    }
+
+    fn new(registry: &Registry, store: &Store, metrics: Metrics, memory: Arc<Memory>) -> Arc<Cache> {
+        let cached = |kind: &Arc<Kind>| Arc::new(KindCache::new(kind.clone(), memory.clone()));
+        let all = Kinds::new(registry.present().iter().map(cached).collect());
         let (revision, _) = channel::channel(0);
         let read_index = ReadIndex::start(store.clone(), revision.subscribe());
         let watches = Arc::new(Semaphore::new(WATCHES));
         Arc::new(Cache {
             kinds: ArcSwap::from_pointee(all),
+            memory,
             revision,
             feed: Mutex::default(),
             compacted: AtomicI64::new(0),

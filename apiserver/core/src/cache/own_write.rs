@@ -107,6 +107,7 @@ mod tests {
             &registry,
             &Store::start(nowhere, |_| ()),
             Metrics::new(&keelson_process::metrics::Metrics::new("apiserver")),
+            crate::cache::Memory::new(std::env::temp_dir(), None),
         );
         let events = || {
             let mut events = Vec::new();
@@ -124,7 +125,7 @@ mod tests {
         cache.feed.lock().is_filled = true;
         put("first", 11);
         assert_eq!((cache.revision(), events()), (11, vec![11]));
-        assert!(cache.get(&kind, "a", "first").unwrap().json().starts_with(&stored("first")[..40]));
+        assert!(cache.get(&kind, "a", "first").unwrap().to_json().starts_with(&stored("first")[..40]));
         feed::apply(&cache, told(&[("first", 11), ("others", 12)]));
         assert_eq!((cache.revision(), events()), (12, vec![11, 12]), "the watch tells of it once more");
 

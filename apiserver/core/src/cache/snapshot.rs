@@ -14,11 +14,31 @@ pub struct Snapshot {
     pub(super) undecryptable: OrdMap<String, Undecryptable>,
     /// The revision of the last change in it. It holds all changes of its kind up to here and none after.
     pub revision: i64,
+    /// The sums of [`Entry::json_length`] and [`Entry::index_bytes`] over `slots`.
+    pub(super) json_bytes: usize,
+    pub(super) index_bytes: usize,
 }
 
 impl Snapshot {
     pub fn get(&self, key: &str) -> Option<Arc<Entry>> {
         self.slots.get(key).map(|slot| slot.0.clone())
+    }
+
+    /// Adds an entry, and returns the one that it replaces.
+    pub(super) fn insert(&mut self, entry: Arc<Entry>) -> Option<Arc<Entry>> {
+        self.json_bytes += entry.json_length();
+        self.index_bytes += entry.index_bytes();
+        self.slots.insert(Slot(entry)).map(|replaced| self.subtract(replaced))
+    }
+
+    pub(super) fn remove(&mut self, key: &str) -> Option<Arc<Entry>> {
+        self.slots.remove(key).map(|removed| self.subtract(removed))
+    }
+
+    fn subtract(&mut self, Slot(entry): Slot) -> Arc<Entry> {
+        self.json_bytes -= entry.json_length();
+        self.index_bytes -= entry.index_bytes();
+        entry
     }
 
     pub fn len(&self) -> usize {

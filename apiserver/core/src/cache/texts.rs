@@ -13,6 +13,10 @@ impl Texts {
         self.all.get(start as usize..end as usize)
     }
 
+    pub fn bytes(&self) -> usize {
+        self.all.len() + size_of_val(&*self.ends)
+    }
+
     /// Of keys and values in turns.
     pub fn value(&self, key: &str) -> Option<&str> {
         let index = (0..self.ends.len()).step_by(2).find(|index| self.get(*index) == Some(key))?;

@@ -10,8 +10,9 @@ fn entry(kind: &Kind, translation: &Translation, entry: &Entry) -> Option<Arc<En
     let told = |error: &dyn std::fmt::Display| tracing::error!(key = entry.key(), %error, "an object is left out");
     let stored = entry.value().inspect_err(|error| told(error)).ok()?;
     let own = encode(&(translation.from_stored)(stored));
-    let entry = decode(kind, entry.key(), &own, entry.revision()).inspect_err(|error| told(error)).ok()?;
-    Some(Arc::new(entry))
+    let mut own = decode(kind, entry.key(), &own, entry.revision()).inspect_err(|error| told(error)).ok()?;
+    own.json.admit_beside(&entry.json);
+    Some(Arc::new(own))
 }
 
 impl Listing {

@@ -8,7 +8,7 @@ use std::{sync::Arc, time::Duration};
 
 use keelson_objects::status::StatusError;
 
-use super::{Cache, Entry, Selection, Snapshot, decode, entry::Slot, kind_cache::KindCache};
+use super::{Cache, Entry, Selection, Snapshot, decode, kind_cache::KindCache};
 use crate::registry::Kind;
 use crate::storage::{self, Error, Store};
 
@@ -50,8 +50,10 @@ impl Snapshot {
 
     /// Takes in an object of a list of the store, from which `cached` is going to be filled.
     pub(super) fn take_listed(&mut self, cached: &KindCache, key: &str, stored: &[u8], revision: i64) {
-        let entry = self.read(&cached.kind, key, stored, revision).map(Arc::new).or_else(|| cached.current().get(key));
-        self.slots.extend(entry.map(Slot));
+        let read = self.read(&cached.kind, key, stored, revision).map(|entry| cached.admit(entry));
+        if let Some(entry) = read.or_else(|| cached.current().get(key)) {
+            self.insert(entry);
+        }
     }
 
     /// Fails if this object cannot be decrypted.

@@ -19,9 +19,10 @@ use tokio::{
 use super::{
     Cache, Change, Entry, Event, Selection, Snapshot, converted,
     event::{chunk, frame},
-    kind_cache::{KindCache, TooOld},
+    kind_cache::KindCache,
     listeners::{Listener, Listening},
     node_view,
+    ring::TooOld,
 };
 use crate::{query::Options, registry::Kind, storage::Store};
 

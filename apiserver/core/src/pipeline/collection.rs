@@ -6,9 +6,17 @@ use futures::{StreamExt, stream};
 use keelson_objects::status::StatusError;
 
 use super::{Content, Pipeline, Reply, Request, delete_options::delete_options};
+use crate::cache::Entry;
 
-/// Deletes that are under way at once for one request.
-const CONCURRENT: usize = 32;
+/// The most deletes of one request that are under way at once, and the most JSON of their objects.
+const MAX_DELETES: usize = 32;
+const MAX_DELETED_BYTES: usize = 1 << 20;
+
+/// Returns how many of these objects may be deleted at once. Each delete holds its object parsed, at many times the size of its JSON.
+pub fn concurrent_deletes<'e>(entries: impl IntoIterator<Item = &'e Arc<Entry>>) -> usize {
+    let largest = entries.into_iter().map(|entry| entry.json_length()).max().unwrap_or_default();
+    (MAX_DELETED_BYTES / largest.max(1)).clamp(1, MAX_DELETES)
+}
 
 impl Pipeline {
     pub(super) async fn delete_collection(self: &Arc<Pipeline>, request: &Request) -> Result<Reply, StatusError> {
@@ -27,7 +35,7 @@ impl Pipeline {
                 }
             }
         });
-        let outcomes: Vec<_> = deletes.buffer_unordered(CONCURRENT).collect().await;
+        let outcomes: Vec<_> = deletes.buffer_unordered(concurrent_deletes(&listing.entries)).collect().await;
         outcomes.into_iter().collect::<Result<(), StatusError>>()?;
         Ok(Reply { code: 200, content: Content::List(listing), warnings: Vec::new() })
     }

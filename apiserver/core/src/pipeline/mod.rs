@@ -8,6 +8,7 @@ mod apply;
 mod author;
 mod authorize;
 mod batching;
+mod capacity;
 mod codec;
 mod collection;
 mod create;
@@ -42,6 +43,7 @@ use keelson_objects::status::StatusError;
 
 pub use admission::{Attributes, Chain, Extras, Operation, Plugin};
 pub use codec::{BODY_LIMIT, DEPTH_LIMIT, PATCH_TYPES, conform, schema_node_of};
+pub use collection::concurrent_deletes;
 pub use limits::Limits;
 
 use crate::{

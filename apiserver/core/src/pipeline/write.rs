@@ -6,7 +6,7 @@ use bytes::Bytes;
 use keelson_objects::{meta, status::StatusError};
 use serde_json::Value;
 
-use super::{Pipeline, Request, author, essential::is_essential, trace};
+use super::{Pipeline, Request, author, capacity, essential::is_essential, trace};
 use crate::{
     cache::{self, Entry, converted, node_view},
     registry::{Kind, Verb},
@@ -124,6 +124,10 @@ impl Pipeline {
             false if is_essential(&request.user.name, &write.key, old, value) => Class::Essential,
             false => Class::Ordinary,
         };
+        if let (Class::Ordinary, Some(stored)) = (class, &write.value) {
+            let lengths = capacity::Lengths { before: before.map(|before| before.json.len()), after: stored.len() };
+            capacity::check(self.cache.memory().usage(), request, name, lengths)?;
+        }
         let own_write = self.cache.own_write();
         for _ in 0..GUARD_ATTEMPTS {
             match self.transact(request, &write, author.as_ref(), class).await? {

@@ -13,6 +13,8 @@ pub enum Cell {
     Age,
     /// Anything that must be computed.
     Read(fn(object: &Value, now: i64) -> Value),
+    /// The same from only the members at these paths, so that the rest of a large object is not parsed. A path leads through lists.
+    ReadFrom(&'static [&'static [&'static str]], fn(object: &Value, now: i64) -> Value),
     /// A JSON path, for custom kinds.
     JsonPath(Text),
 }

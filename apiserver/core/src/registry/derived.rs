@@ -23,6 +23,14 @@ impl<T> Derived<T> {
         Derived { make: Box::new(make), made: ArcSwapOption::empty(), making: Mutex::new(()) }
     }
 
+    /// Drops what was made of kinds that have changed since, which nobody may ask for again.
+    pub fn drop_outdated(&self, registry: &Registry) {
+        let _making = self.making.lock();
+        if self.made.load().as_ref().is_some_and(|made| made.0 != registry.present().number) {
+            self.made.store(None);
+        }
+    }
+
     /// Mostly there already. Otherwise the caller makes it, or waits for who does.
     pub fn of(&self, registry: &Registry) -> Arc<T> {
         let known = |number| self.made.load().as_ref().filter(|made| made.0 == number).map(|made| made.1.clone());

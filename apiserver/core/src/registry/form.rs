@@ -19,26 +19,29 @@ use serde_json::{Map, Value, json, value::RawValue};
 
 use super::{Kind, Text, kind::opening};
 
+/// Returns the JSON of a CustomResourceDefinition, which the watch cache may hold in its scratch file.
+type ReadJson = Box<dyn Fn() -> Bytes + Send>;
+
 /// A CustomResourceDefinition, for the kinds that it makes.
 pub struct Source {
-    json: Mutex<Bytes>,
+    json: Mutex<ReadJson>,
     /// Says whether another one defines the same.
     pub digest: u64,
 }
 
 impl Source {
-    pub fn new(json: Bytes, digest: u64) -> Source {
-        Source { json: Mutex::new(json), digest }
+    pub fn new(json: impl Fn() -> Bytes + Send + 'static, digest: u64) -> Source {
+        Source { json: Mutex::new(Box::new(json)), digest }
     }
 
     /// Only what stands around the definition has changed: the old text need not be kept.
-    pub fn renew(&self, json: Bytes) {
-        *self.json.lock() = json;
+    pub fn renew(&self, json: impl Fn() -> Bytes + Send + 'static) {
+        *self.json.lock() = Box::new(json);
     }
 
     /// A version's schema, and whether the definition is of the time when unknown fields were kept.
     fn read(&self, version: &str) -> (Option<Value>, bool) {
-        let json = self.json.lock().clone();
+        let json = self.json.lock()();
         let definition = serde_json::from_slice::<Definition<'_>>(&json);
         let Ok(Definition { spec }) =
             definition.inspect_err(|error| tracing::error!(%error, "a definition is malformed"))

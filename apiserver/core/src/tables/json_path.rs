@@ -7,9 +7,28 @@ pub fn first<'a>(object: &'a Value, path: &str) -> Option<&'a Value> {
     find(object, path).into_iter().next()
 }
 
+/// Returns the names with which the path begins, up to its first subscript or wildcard. All that it reads lies below them.
+pub fn leading_names(path: &str) -> Vec<String> {
+    let (mut rest, mut names) = (without_braces(path), Vec::new());
+    while !rest.is_empty() && !rest.starts_with('[') {
+        let (name, after) = split_name(rest.strip_prefix('.').unwrap_or(rest));
+        match name.as_str() {
+            "" => {}
+            "*" => break,
+            _ => names.push(name),
+        }
+        rest = after;
+    }
+    names
+}
+
+fn without_braces(path: &str) -> &str {
+    path.trim().trim_start_matches('{').trim_end_matches('}')
+}
+
 /// All of them. A path that cannot be followed leads nowhere.
 fn find<'a>(object: &'a Value, path: &str) -> Vec<&'a Value> {
-    let mut rest = path.trim().trim_start_matches('{').trim_end_matches('}');
+    let mut rest = without_braces(path);
     let mut found = vec![object];
     while !rest.is_empty() && !found.is_empty() {
         if let Some(after) = rest.strip_prefix('[') {
@@ -112,7 +131,7 @@ fn holds(item: &Value, filter: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::first;
+    use super::{first, leading_names};
     use serde_json::json;
 
     #[test]
@@ -134,6 +153,11 @@ mod tests {
             (".status.conditions[?(@.type != 'X')].status", json!("True")),
         ] {
             assert_eq!(first(&object, path), Some(&expected), "{path}");
+            let mut projection = crate::tables::Projection::metadata();
+            projection.add(&leading_names(path));
+            let part = projection.parse(object.to_string().as_bytes()).unwrap();
+            assert_eq!(first(&part, path), Some(&expected), "{path} in {part}");
+            assert_ne!(part, object, "{path} needs only a part");
         }
         for path in
             [".spec.missing.deep", ".spec.list[9]", ".spec.list[5:2]", ".spec.list[", ".status[?(@.type=='", "..."]

@@ -8,7 +8,9 @@ pub mod cells;
 mod conditions;
 mod custom;
 mod json_path;
+mod projection;
 mod render;
 
 pub use age::human_duration;
-pub use render::{Meta, render};
+pub use projection::Projection;
+pub use render::{Meta, Table, projection};

@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value, json};
 
-use super::{age, cells, conditions, custom};
+use super::{Projection, age, cells, conditions, custom, json_path};
 use crate::fields::Fields;
 use crate::registry::{Cell, Column, IncludeObject, Kind};
 
@@ -14,38 +14,84 @@ pub struct Meta {
     pub remaining_item_count: Option<i64>,
 }
 
-/// Renders `objects`, which carry their resourceVersion. `version` is the Table's own (`v1` or `v1beta1`), and `now` in
-/// seconds since the epoch. Watchers leave the columns out after their first event (`with_columns`).
-pub fn render<'a>(
-    kind: &Kind,
-    objects: impl IntoIterator<Item = &'a Value>,
+/// Renders the table of one kind, row by row.
+pub struct Table<'a> {
+    kind: &'a Kind,
+    columns: Vec<Column>,
     include: IncludeObject,
-    meta: &Meta,
-    version: &str,
-    with_columns: bool,
+    version: &'a str,
     now: i64,
-) -> Value {
-    let columns = columns(kind);
-    let rows: Vec<Value> =
-        objects.into_iter().map(|object| row(kind, &columns, object, include, version, now)).collect();
-    let definitions = if with_columns { columns.iter().map(definition).collect() } else { Value::Null };
-    let mut metadata = Map::new();
-    if !meta.resource_version.is_empty() {
-        metadata.insert("resourceVersion".to_owned(), meta.resource_version.clone().into());
+}
+
+impl<'a> Table<'a> {
+    /// `version` is the Table's own (`v1` or `v1beta1`). Ages are measured from `now`, in seconds since the epoch.
+    pub fn new(kind: &'a Kind, include: IncludeObject, version: &'a str, now: i64) -> Table<'a> {
+        Table { kind, columns: columns(kind), include, version, now }
     }
-    if !meta.continue_token.is_empty() {
-        metadata.insert("continue".to_owned(), meta.continue_token.clone().into());
+
+    /// Returns the table with these rows as its last member. Watchers leave the columns out after their first event.
+    pub fn with_rows(&self, meta: &Meta, with_columns: bool, rows: Vec<Value>) -> Value {
+        let definitions = if with_columns { self.columns.iter().map(definition).collect() } else { Value::Null };
+        let mut metadata = Map::new();
+        if !meta.resource_version.is_empty() {
+            metadata.insert("resourceVersion".to_owned(), meta.resource_version.clone().into());
+        }
+        if !meta.continue_token.is_empty() {
+            metadata.insert("continue".to_owned(), meta.continue_token.clone().into());
+        }
+        if let Some(count) = meta.remaining_item_count {
+            metadata.insert("remainingItemCount".to_owned(), count.into());
+        }
+        json!({
+            "kind": "Table",
+            "apiVersion": format!("meta.k8s.io/{}", self.version),
+            "metadata": metadata,
+            "columnDefinitions": definitions,
+            "rows": rows,
+        })
     }
-    if let Some(count) = meta.remaining_item_count {
-        metadata.insert("remainingItemCount".to_owned(), count.into());
+
+    /// Returns the row of an object that has at least the members of [`projection`].
+    pub fn row(&self, mut object: Value) -> Value {
+        // Columns are those of the stored kind.
+        let stored = self.kind.translation.as_ref().map(|translation| (translation.to_stored)(object.clone()));
+        let stored = stored.as_ref().unwrap_or(&object);
+        let mut row = Map::new();
+        row.insert("cells".to_owned(), self.columns.iter().map(|column| cell(column, stored, self.now)).collect());
+        if let Some(conditions) = conditions::of_row(self.kind, &object) {
+            row.insert("conditions".to_owned(), conditions);
+        }
+        let shown = match self.include {
+            IncludeObject::None => Value::Null,
+            IncludeObject::Object => object,
+            IncludeObject::Metadata => {
+                let api_version = format!("meta.k8s.io/{}", self.version);
+                let mut partial = json!({ "kind": "PartialObjectMetadata", "apiVersion": api_version });
+                partial["metadata"] = object["metadata"].take();
+                partial
+            }
+        };
+        row.insert("object".to_owned(), shown);
+        Value::Object(row)
     }
-    json!({
-        "kind": "Table",
-        "apiVersion": format!("meta.k8s.io/{version}"),
-        "metadata": metadata,
-        "columnDefinitions": definitions,
-        "rows": rows,
-    })
+}
+
+/// Returns the parts of an object that its row is made of.
+pub fn projection(kind: &Kind, include: IncludeObject) -> Projection {
+    if matches!(include, IncludeObject::Object) || kind.translation.is_some() {
+        return Projection::Whole;
+    }
+    let mut projection = Projection::metadata();
+    for column in &kind.columns {
+        match &column.cell {
+            Cell::Path(path) => projection.add(path),
+            Cell::Age => {}
+            Cell::Read(_) => return Projection::Whole,
+            Cell::ReadFrom(paths, _) => paths.iter().for_each(|path| projection.add(path)),
+            Cell::JsonPath(path) => projection.add(&json_path::leading_names(path)),
+        }
+    }
+    projection
 }
 
 fn columns(kind: &Kind) -> Vec<Column> {
@@ -69,34 +115,11 @@ fn definition(column: &Column) -> Value {
     })
 }
 
-fn row(kind: &Kind, columns: &[Column], object: &Value, include: IncludeObject, version: &str, now: i64) -> Value {
-    // Columns are those of the stored kind.
-    let stored = kind.translation.as_ref().map(|translation| (translation.to_stored)(object.clone()));
-    let stored = stored.as_ref().unwrap_or(object);
-    let cells: Vec<Value> = columns.iter().map(|column| cell(column, stored, now)).collect();
-    let mut row = Map::new();
-    row.insert("cells".to_owned(), cells.into());
-    if let Some(conditions) = conditions::of_row(kind, object) {
-        row.insert("conditions".to_owned(), conditions);
-    }
-    let shown = match include {
-        IncludeObject::None => Value::Null,
-        IncludeObject::Object => object.clone(),
-        IncludeObject::Metadata => json!({
-            "kind": "PartialObjectMetadata",
-            "apiVersion": format!("meta.k8s.io/{version}"),
-            "metadata": object.sub("metadata"),
-        }),
-    };
-    row.insert("object".to_owned(), shown);
-    Value::Object(row)
-}
-
 fn cell(column: &Column, object: &Value, now: i64) -> Value {
     match &column.cell {
         Cell::Path(path) => object.at(path).clone(),
         Cell::Age => age::since(object.sub("metadata").sub("creationTimestamp"), now).into(),
-        Cell::Read(read) => read(object, now),
+        Cell::Read(read) | Cell::ReadFrom(_, read) => read(object, now),
         Cell::JsonPath(path) => custom::cell(object, path, &column.kind, now),
     }
 }
@@ -110,7 +133,8 @@ mod tests {
         let kind = Kind::new("", "v1", "ConfigMap", "configmaps");
         let object = json!({"metadata": {"name": "a", "creationTimestamp": "1970-01-01T00:00:10Z"}});
         let meta = Meta { resource_version: "7".to_owned(), ..Meta::default() };
-        let table = render(&kind, [&object], IncludeObject::Metadata, &meta, "v1", true, 70);
+        let table = Table::new(&kind, IncludeObject::Metadata, "v1", 70);
+        let table = table.with_rows(&meta, true, vec![table.row(object)]);
         assert_eq!(table["metadata"], json!({"resourceVersion": "7"}));
         assert_eq!(table["columnDefinitions"][0]["format"], "name");
         assert_eq!(table["rows"][0]["cells"], json!(["a", "60s"]));

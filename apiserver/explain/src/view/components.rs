@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use apiserver_core::cache::Usage;
 use apiserver_core::observed::{Access, Observed};
 use apiserver_history::History;
 use futures::StreamExt;
@@ -57,6 +58,8 @@ pub trait Components {
     /// Takes the parameters of `GET history`, and returns the oldest change first.
     fn changes(&self, parameters: &[(&str, &str)]) -> Vec<Change>;
     fn store(&self, with_members: bool) -> Option<Health>;
+    /// Returns how much memory the cluster's objects take on this server.
+    fn memory(&self) -> Usage;
     /// Returns what the scheduler has against each node for a pod.
     fn verdicts(&self, pod: &Ref) -> Option<Verdicts>;
     fn last_lines(&self, pod: &Pod, container: &str, previous: bool) -> Option<Vec<String>>;
@@ -144,6 +147,11 @@ impl Components for Live<'_> {
         let health = self.view.wait(STORE_TIMEOUT, async move { Ok(store.health(names_members).await) }).ok()?;
         // Another implementation of etcd's API need not have its maintenance calls.
         health.map_or_else(|error| (!error.is_transient()).then(Health::default), Some)
+    }
+
+    /// Everybody learns of it, as from any create.
+    fn memory(&self) -> Usage {
+        self.view.caller.cluster.cache().memory().usage()
     }
 
     fn verdicts(&self, pod: &Ref) -> Option<Verdicts> {

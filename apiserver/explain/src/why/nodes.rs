@@ -217,5 +217,7 @@ pub fn store(inquiry: &Inquiry, with_members: bool) -> Vec<Problem> {
             .unwrap_or(down)
     });
     let learners = health.learners.into_iter().map(|(name, _)| of_member(StoreMemberCatchingUp, name));
-    alarms.chain(absent).chain(learners).collect()
+    let memory = inquiry.sources.ask.memory();
+    let full = memory.is_full().then(|| ObjectsFillMemory(memory.limit >> 20, memory.machine >> 20).at(store.clone()));
+    alarms.chain(full).chain(absent).chain(learners).collect()
 }

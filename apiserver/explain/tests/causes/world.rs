@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 
+use apiserver_core::cache::Usage;
 use apiserver_core::observed::{Access, Observed};
 use jiff::{SignedDuration, Timestamp};
 use keelson_objects::{meta, status::StatusError};
@@ -133,7 +134,7 @@ impl World {
         }
         let [hidden, late] = ["hidden", "late"].map(|key| self.setting(key).into_iter().map(str::to_owned).collect());
         let objects = Objects { registry: Registry::new(kinds), entries, hidden, late: Mutex::new(late) };
-        Visible::new(objects, NOW, Memory::of(&User::default()))
+        Visible::new(objects, NOW, Memory::of(&User::default(), usize::MAX))
     }
 
     pub fn ask(&self, question: &str) -> why::Report {
@@ -240,6 +241,11 @@ impl Components for World {
         let alarm = |name| (if name == "NoSpace" { Alarm::NoSpace } else { Alarm::Corrupt }, None);
         let alarms = store.strings("alarms").map(alarm).collect();
         Some(Health { alarms, ..message!(Health, store, [absent, learners]) })
+    }
+
+    fn memory(&self) -> Usage {
+        let used = self.facts.get("store/cluster").and_then(|store| store.int("objectsMiB")).unwrap_or_default();
+        Usage { used: (used as usize) << 20, limit: 1 << 30, machine: 3 << 30 }
     }
 
     fn verdicts(&self, _: &Ref) -> Option<Verdicts> {

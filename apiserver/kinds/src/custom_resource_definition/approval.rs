@@ -64,11 +64,6 @@ pub fn check(definition: &Value, old: Option<&Value>, errors: &mut Errors) {
     }
 }
 
-/// The same for a definition that is read without its schemas.
-pub fn annotation(annotations: &std::collections::HashMap<String, String>) -> &str {
-    annotations.get(ANNOTATION).map_or("", String::as_str)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

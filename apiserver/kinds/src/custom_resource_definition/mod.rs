@@ -37,17 +37,20 @@ pub fn kind() -> Kind {
 }
 
 fn columns() -> Vec<Column> {
-    let versions = Cell::Read(|definition, _| {
+    const OF_VERSIONS: &[&[&str]] =
+        &[&["spec", "versions", "name"], &["spec", "versions", "served"], &["spec", "versions", "storage"]];
+    let versions = Cell::ReadFrom(OF_VERSIONS, |definition, _| {
         let served = definition.sub("spec").items("versions").iter().filter(|it| it.flag("served") == Some(true));
         let suffix = |version: &Value| if version.flag("storage") == Some(true) { "(storage)" } else { "" };
         let mut names: Vec<String> = served.map(|version| version.text("name").to_owned() + suffix(version)).collect();
         names.sort();
         names.join(",").into()
     });
-    let short_names = Cell::Read(|definition, _| {
+    let short_names = Cell::ReadFrom(&[&["spec", "names"]], |definition, _| {
         Vec::from_iter(definition.at(&["spec", "names"]).strings("shortNames")).join(",").into()
     });
-    let established = Cell::Read(|definition, _| is_true(definition, "Established").into());
+    let established =
+        Cell::ReadFrom(&[&["status", "conditions"]], |definition, _| is_true(definition, "Established").into());
     vec![
         cells::name_column(),
         Column::new("Scope", "string", "Whether the objects have a namespace.", Cell::Path(&["spec", "scope"])),

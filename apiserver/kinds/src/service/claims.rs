@@ -199,7 +199,8 @@ fn ports_at_nodes(context: &Context<'_>) -> HashSet<i64> {
     });
     let (range, mut ports) = (context.cluster.node_port_range(), HashSet::new());
     let has_addresses = |json: &[u8]| mentions(json, b"\"externalIPs\"") || mentions(json, b"\"ingress\"");
-    let others = services.iter().filter(|entry| entry.namespace() != context.namespace && has_addresses(entry.json()));
+    let others =
+        services.iter().filter(|entry| entry.namespace() != context.namespace && has_addresses(&entry.to_json()));
     for service in others.filter_map(|entry| entry.value().ok()) {
         let (spec, assigned) = (service.sub("spec"), service.at(&["status", "loadBalancer"]).items("ingress"));
         let own =

@@ -7,10 +7,10 @@ use serde_json::Value;
 use super::accept::Encoding;
 use super::yaml;
 
-/// One document from encoded JSON.
+/// One document from encoded JSON. As upstream's, a JSON document ends with a line break.
 pub(crate) fn document(json: &Bytes, encoding: Encoding, pretty: bool) -> Result<Bytes, StatusError> {
     if encoding == Encoding::Json && !pretty {
-        return Ok(json.clone());
+        return Ok([json, &b"\n"[..]].concat().into());
     }
     let value: Value = serde_json::from_slice(json).map_err(StatusError::internal)?;
     value_document(&value, encoding, pretty)
@@ -18,18 +18,21 @@ pub(crate) fn document(json: &Bytes, encoding: Encoding, pretty: bool) -> Result
 
 pub(crate) fn value_document(value: &Value, encoding: Encoding, pretty: bool) -> Result<Bytes, StatusError> {
     match encoding {
-        Encoding::Json if pretty => {
-            let mut text = serde_json::to_vec_pretty(value).map_err(StatusError::internal)?;
+        Encoding::Json => {
+            let text = if pretty { serde_json::to_vec_pretty(value) } else { serde_json::to_vec(value) };
+            let mut text = text.map_err(StatusError::internal)?;
             text.push(b'\n');
             Ok(text.into())
         }
-        Encoding::Json => Ok(serde_json::to_vec(value).map_err(StatusError::internal)?.into()),
         Encoding::Yaml => Ok(yaml::document(value).into()),
-        Encoding::Protobuf => protobuf::encode(value).map_err(|error| {
-            tracing::debug!(%error, "an object has no protobuf form");
-            StatusError::not_acceptable(&["application/json", "application/yaml"])
-        }),
+        Encoding::Protobuf => protobuf::encode(value).map_err(not_acceptable),
     }
+}
+
+/// Returns the error for an object that has no protobuf form.
+pub(super) fn not_acceptable(error: protobuf::Error) -> StatusError {
+    tracing::debug!(%error, "an object has no protobuf form");
+    StatusError::not_acceptable(&["application/json", "application/yaml"])
 }
 
 /// One event of a watch stream.

@@ -1,28 +1,28 @@
 //! From the pipeline's response to an HTTP response.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
+use futures::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use http::{HeaderValue, StatusCode, header, response::Builder};
 use hyper::body::Incoming;
 use keelson_objects::status::StatusError;
-use serde_json::Value;
-use tokio::sync::Semaphore;
 
 use super::accept::{Accepted, Encoding, View};
-use super::encode;
-use super::views;
-use super::watching;
+use super::{encode, lists, views, watching};
 use crate::cache::Listing;
-use crate::messages::message::{Build, Head, Response};
+use crate::messages::message::{Body, Build, Head, Response};
 use crate::messages::{body, message, warnings};
 use crate::pipeline::{Content, Reply};
 use crate::registry::{IncludeObject, Kind};
+use crate::user::User;
 
 /// Upstream compresses responses from this size on.
 const GZIP_FROM: usize = 128 * 1024;
 /// Lists up to this size go out in one piece.
 const ONE_PIECE: usize = 256 * 1024;
-/// A list up to this size is converted in about a millisecond.
-const CONVERTED_IN_PLACE: usize = 64 * 1024;
+/// An object from this size on is not copied to end it with a line break.
+const SHARED_FROM: usize = 32 * 1024;
 
 /// What the client asked of the response's form.
 #[derive(Clone, Copy)]
@@ -31,6 +31,8 @@ pub(crate) struct Form {
     pub include: IncludeObject,
     pub pretty: bool,
     pub gzip: bool,
+    /// The time from which the table of a list measures ages, in seconds since the epoch, if that is not the present.
+    pub now: Option<i64>,
 }
 
 impl Form {
@@ -40,14 +42,16 @@ impl Form {
         include: IncludeObject::Metadata,
         pretty: false,
         gzip: false,
+        now: None,
     };
 }
 
-/// `request` and the rest of its body are of the client that the response is for.
+/// `user`, `request` and the rest of its body are of the client that the response is for.
 pub(crate) async fn respond(
     kind: &Kind,
     respond: Reply,
     mut form: Form,
+    user: &Arc<User>,
     request: &Head,
     body: &mut Option<Incoming>,
 ) -> Response {
@@ -58,11 +62,15 @@ pub(crate) async fn respond(
     let code = StatusCode::from_u16(respond.code).unwrap_or(StatusCode::OK);
     let builder = begin(code, &respond.warnings);
     let result = match respond.content {
+        Content::Object(json) if json.len() >= SHARED_FROM && form.accepted.view == View::Plain && is_json(form) => {
+            let length = json.len() + 1;
+            Ok(send_chunks(builder, stream::iter([json, "\n".into()]).map(Ok), Some(length), form))
+        }
         Content::Object(json) => object(kind, &json, form).map(|bytes| send(builder, bytes, form)),
         Content::List(listing) if form.accepted.view == View::Plain && is_json(form) => {
             Ok(plain_list(builder, listing, form))
         }
-        Content::List(listing) => converted_list(listing, form).await.map(|bytes| send(builder, bytes, form)),
+        Content::List(listing) => Box::pin(lists::respond(builder, listing, form, user)).await,
         Content::Watch(watch) => {
             if let Some(body) = body.take_if(|_| request.wants_websocket()) {
                 let upgraded =
@@ -83,24 +91,6 @@ fn begin(code: StatusCode, warnings: &[String]) -> Builder {
     let builder =
         message::with_status(code).header(header::CACHE_CONTROL, HeaderValue::from_static("no-cache, private"));
     warnings::headers(warnings).into_iter().fold(builder, |builder, warning| builder.header(header::WARNING, warning))
-}
-
-/// A list in another form than the cached JSON. A large one takes several times its size in memory and much CPU time, so few are
-/// converted at once, and not on the thread that serves other requests.
-async fn converted_list(listing: Listing, form: Form) -> Result<Bytes, StatusError> {
-    static CONVERSIONS: Semaphore = Semaphore::const_new(2);
-    let is_small = listing.json_length() <= CONVERTED_IN_PLACE;
-    let convert = move || {
-        let list = views::of_list(&listing, form.accepted.view, form.include)?;
-        encode::value_document(&list, form.accepted.encoding, form.pretty)
-    };
-    if is_small {
-        return convert();
-    }
-    let permit = CONVERSIONS.acquire().await.map_err(StatusError::internal)?;
-    // The permit goes along, since the conversion goes on if the client leaves.
-    let converted = keelson_process::spawn_blocking(move || (convert(), permit).0);
-    converted.await.map_err(StatusError::internal)?
 }
 
 pub(crate) fn error(failure: &StatusError, form: Form) -> Response {
@@ -129,32 +119,37 @@ fn object(kind: &Kind, json: &Bytes, form: Form) -> Result<Bytes, StatusError> {
     if form.accepted.view == View::Plain {
         return encode::document(json, form.accepted.encoding, form.pretty);
     }
-    let value: Value = serde_json::from_slice(json).map_err(StatusError::internal)?;
-    let shown = views::of_object(kind, value, form.accepted.view, form.include, true);
+    let shown = views::of_object(kind, json, form.accepted.view, form.include, true)?;
     encode::value_document(&shown, form.accepted.encoding, form.pretty)
 }
 
-pub(crate) fn send(builder: Builder, bytes: Bytes, form: Form) -> Response {
-    let builder = builder.content_type(form.accepted.encoding.media_type());
+pub(super) fn send(builder: Builder, bytes: Bytes, form: Form) -> Response {
     if !form.gzip || bytes.len() < GZIP_FROM {
-        return builder.bytes(bytes);
+        return builder.content_type(form.accepted.encoding.media_type()).bytes(bytes);
     }
-    compressed(builder, futures::stream::iter([bytes]))
+    send_chunks(builder, stream::iter([Ok(bytes)]), None, form)
+}
+
+/// Sends a body as it is made. An error breaks the response off, so that no client takes a part for the whole.
+pub(super) fn send_chunks(
+    builder: Builder,
+    chunks: impl Stream<Item = Result<Bytes, StatusError>> + 'static,
+    length: Option<usize>,
+    form: Form,
+) -> Response {
+    let builder = builder.content_type(form.accepted.encoding.media_type());
+    if form.gzip && length.is_none_or(|length| length >= GZIP_FROM) {
+        let builder = builder.header(header::CONTENT_ENCODING, "gzip").header(header::VARY, "Accept-Encoding");
+        return builder.streaming(body::gzip(chunks));
+    }
+    builder.finish(Body::Chunks(chunks.err_into().boxed_local(), length.map(|length| length as u64)))
 }
 
 fn plain_list(builder: Builder, listing: Listing, form: Form) -> Response {
-    let (builder, length) = (builder.content_type("application/json"), listing.json_length());
-    if form.gzip && length >= GZIP_FROM {
-        return compressed(builder, body::list_chunks(listing));
-    }
+    let length = listing.json_length();
     if length <= ONE_PIECE {
-        return builder.bytes(listing.json());
+        return send(builder, listing.json(), form);
     }
     // The length is known, so clients can make room at once.
-    builder.chunks(body::list_chunks(listing), Some(length as u64))
-}
-
-fn compressed(builder: Builder, chunks: impl futures::Stream<Item = Bytes> + 'static) -> Response {
-    let builder = builder.header(header::CONTENT_ENCODING, "gzip").header(header::VARY, "Accept-Encoding");
-    builder.chunks(body::gzip(chunks), None)
+    send_chunks(builder, body::list_chunks(listing).map(Ok), Some(length), form)
 }

@@ -8,8 +8,7 @@ use serde_json::{Value, json};
 use super::accept::View;
 use crate::cache::Listing;
 use crate::registry::{Cell, Column, IncludeObject, Kind};
-use crate::tables;
-use crate::tables::cells;
+use crate::tables::{self, Projection, Table, cells};
 
 /// For its columns, which are the same whatever is scaled.
 static SCALE: LazyLock<Kind> = LazyLock::new(|| {
@@ -29,37 +28,55 @@ pub(crate) fn include_object(text: &str) -> Result<IncludeObject, StatusError> {
     }
 }
 
-/// A single object in this view. Statuses stay as they are.
-pub(crate) fn of_object(kind: &Kind, object: Value, view: View, include: IncludeObject, with_columns: bool) -> Value {
-    if object["kind"] == "Status" && object["apiVersion"] == "v1" {
-        return object;
-    }
+/// Returns the parts of a kind's objects that a view shows.
+pub(super) fn projection(kind: &Kind, view: View, include: IncludeObject) -> Projection {
     match view {
+        View::Plain => Projection::Whole,
+        View::Metadata => Projection::metadata(),
+        View::Table(_) => tables::projection(kind, include),
+    }
+}
+
+/// Returns a single object in this view. A Status stays as it is.
+pub(crate) fn of_object(
+    kind: &Kind,
+    json: &[u8],
+    view: View,
+    include: IncludeObject,
+    with_columns: bool,
+) -> Result<Value, StatusError> {
+    // A response may also be a Status, or the object of a subresource.
+    let is_of_kind = json.starts_with(kind.opening.as_bytes());
+    let projection = if is_of_kind { projection(kind, view, include) } else { Projection::Whole };
+    let object = projection.parse(json).map_err(StatusError::internal)?;
+    if object["kind"] == "Status" && object["apiVersion"] == "v1" {
+        return Ok(object);
+    }
+    Ok(match view {
         View::Plain => object,
-        View::Metadata => metadata_of(&object),
+        View::Metadata => metadata_of(object),
         View::Table(version) => {
             let meta = tables::Meta {
                 resource_version: keelson_objects::meta::resource_version(&object).to_owned(),
                 ..tables::Meta::default()
             };
             let is_scale = object["kind"] == "Scale" && object["apiVersion"] == "autoscaling/v1";
-            let kind = if is_scale { &*SCALE } else { kind };
-            tables::render(kind, [&object], include, &meta, version, with_columns, time::now().as_second())
+            let table = Table::new(if is_scale { &SCALE } else { kind }, include, version, time::now().as_second());
+            table.with_rows(&meta, with_columns, vec![table.row(object)])
         }
-    }
+    })
 }
 
-/// A list in this view.
-pub(crate) fn of_list(listing: &Listing, view: View, include: IncludeObject) -> Result<Value, StatusError> {
-    let mut objects: Vec<Value> = listing.entries.iter().map(|entry| entry.value()).collect::<Result<_, _>>()?;
+/// Returns a list in this view without its items, which are its last member. `table` is there if the view is one.
+pub(super) fn empty_list(listing: &Listing, view: View, table: Option<&Table<'_>>) -> Value {
     let revision = listing.revision.to_string();
-    if let View::Table(version) = view {
+    if let Some(table) = table {
         let meta = tables::Meta {
             resource_version: revision,
             continue_token: listing.continue_token.clone(),
             remaining_item_count: listing.remaining.and_then(|remaining| i64::try_from(remaining).ok()),
         };
-        return Ok(tables::render(&listing.kind, &objects, include, &meta, version, true, time::now().as_second()));
+        return table.with_rows(&meta, true, Vec::new());
     }
     let mut metadata = json!({ "resourceVersion": revision });
     if !listing.continue_token.is_empty() {
@@ -68,28 +85,15 @@ pub(crate) fn of_list(listing: &Listing, view: View, include: IncludeObject) -> 
     if let Some(remaining) = listing.remaining {
         metadata["remainingItemCount"] = remaining.into();
     }
-    Ok(match view {
-        View::Metadata => json!({
-            "kind": "PartialObjectMetadataList",
-            "apiVersion": "meta.k8s.io/v1",
-            "metadata": metadata,
-            "items": objects.iter().map(metadata_of).collect::<Vec<_>>(),
-        }),
-        _ => {
-            for object in objects.iter_mut().filter_map(Value::as_object_mut).filter(|_| listing.kind.form.is_none()) {
-                object.shift_remove("apiVersion");
-                object.shift_remove("kind");
-            }
-            json!({
-                "kind": listing.kind.list_kind,
-                "apiVersion": listing.kind.api_version(),
-                "metadata": metadata,
-                "items": objects,
-            })
-        }
-    })
+    let (kind, api_version) = match view {
+        View::Metadata => ("PartialObjectMetadataList", "meta.k8s.io/v1".to_owned()),
+        _ => (&*listing.kind.list_kind, listing.kind.api_version()),
+    };
+    json!({ "kind": kind, "apiVersion": api_version, "metadata": metadata, "items": [] })
 }
 
-fn metadata_of(object: &Value) -> Value {
-    json!({ "kind": "PartialObjectMetadata", "apiVersion": "meta.k8s.io/v1", "metadata": object["metadata"] })
+pub(super) fn metadata_of(mut object: Value) -> Value {
+    let mut partial = json!({ "kind": "PartialObjectMetadata", "apiVersion": "meta.k8s.io/v1" });
+    partial["metadata"] = object["metadata"].take();
+    partial
 }

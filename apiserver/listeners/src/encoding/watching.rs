@@ -8,7 +8,6 @@ use bytes::{Bytes, BytesMut};
 use futures::{Stream, StreamExt, future::Either, stream};
 use hyper::body::Incoming;
 use keelson_objects::{status::StatusError, time};
-use serde_json::Value;
 
 use super::accept::{Accepted, Encoding, View};
 use super::encode;
@@ -175,19 +174,9 @@ fn converted(
     include: IncludeObject,
     with_columns: bool,
 ) -> Bytes {
-    let object: Value = match serde_json::from_slice(&item.object()) {
-        Ok(object) => object,
-        Err(error) => {
-            tracing::error!(%error, "a cached object cannot be read");
-            return Bytes::new();
-        }
-    };
-    let object = match item {
-        WatchItem::Error(_) => object,
-        // A bookmark is an object with nothing but its metadata; in a table, that is what its row shows.
-        _ => views::of_object(&watch.kind, object, accepted.view, include, with_columns),
-    };
-    encode::watch_frame(item.kind(), &object, accepted.encoding).unwrap_or_else(|error| {
+    // A bookmark is an object with nothing but its metadata; in a table, that is what its row shows.
+    let object = views::of_object(&watch.kind, &item.object(), accepted.view, include, with_columns);
+    object.and_then(|object| encode::watch_frame(item.kind(), &object, accepted.encoding)).unwrap_or_else(|error| {
         tracing::error!(%error, kind = %watch.kind.kind, "an event cannot be encoded");
         Bytes::new()
     })

@@ -33,6 +33,7 @@ pub(crate) struct Tenants {
     past_bytes: Arc<[AtomicUsize]>,
     head_bytes: Arc<[AtomicUsize]>,
     large_writes: Turns,
+    large_writes_of_administrators: Arc<Semaphore>,
     searches: Turns,
 }
 
@@ -70,6 +71,7 @@ impl Default for Tenants {
             past_bytes: counts(),
             head_bytes: counts(),
             large_writes: turns(),
+            large_writes_of_administrators: Arc::new(Semaphore::new(2 * LARGE_WRITES)),
             searches: turns(),
         }
     }
@@ -106,20 +108,22 @@ impl Tenants {
         self.hold(&self.received_bytes, user, bytes, RECEIVED_LIMIT)
     }
 
-    /// Waits until the tenant has few large writes under way. Administrators do not wait.
+    /// Waits until the tenant has few large writes under way. Each holds its object parsed, so administrators wait too, in a queue
+    /// that they share with no tenant.
     pub async fn large_write(&self, user: &User) -> Option<OwnedSemaphorePermit> {
-        self.turn(&self.large_writes, user, LARGE_WRITES).await
+        match user.in_group(User::MASTERS) {
+            true => self.large_writes_of_administrators.clone().acquire_owned().await.ok(),
+            false => self.turn(&self.large_writes, user, LARGE_WRITES).await,
+        }
     }
 
     /// The same for requests that search the cluster or its history. They wait here, so that they hold no seats meanwhile.
+    /// Administrators do not wait.
     pub async fn search(&self, user: &User) -> Option<OwnedSemaphorePermit> {
-        self.turn(&self.searches, user, SEARCHES).await
+        if user.in_group(User::MASTERS) { None } else { self.turn(&self.searches, user, SEARCHES).await }
     }
 
     async fn turn(&self, turns: &Turns, user: &User, at_once: usize) -> Option<OwnedSemaphorePermit> {
-        if user.in_group(User::MASTERS) {
-            return None;
-        }
         let turns = turns[self.bucket(user)].get_or_init(|| Arc::new(Semaphore::new(at_once)));
         turns.clone().acquire_owned().await.ok()
     }

@@ -26,7 +26,7 @@ use super::view::{self, View};
 use crate::aggregation::{Remote, Remotes};
 use crate::audit::Origin;
 use crate::authentication::User;
-use crate::cache::{WatchItem, WatchStream};
+use crate::cache::{Listing, WatchItem, WatchStream};
 use crate::credentials;
 use crate::explain::advisers;
 use crate::gate::{Gate, Load, Passage};
@@ -40,6 +40,10 @@ use crate::yielding;
 
 /// Watches of one thread that are told within this time are told of the same event.
 const SAME_EVENT: Duration = Duration::from_millis(1);
+/// A page of a list is one message, which is held whole at both ends. It ends before this size, with fewer items than its limit.
+const PAGE_BYTES: usize = 4 << 20;
+/// The machine's memory is divided by this for the largest list without a limit.
+const UNPAGED_DIVISOR: usize = 16;
 
 pub struct Calls {
     gate: Arc<Gate>,
@@ -126,6 +130,7 @@ impl Calls {
             resource_version: wire.resource_version,
             resource_version_match: wire.resource_version_match,
             limit: wire.limit,
+            page_bytes: (verb == Verb::List && wire.limit > 0).then_some(PAGE_BYTES),
             continue_token: wire.continue_token,
             dry_run: wire.dry_run,
             field_manager: wire.field_manager,
@@ -198,7 +203,7 @@ impl Calls {
             if body_bytes > BODY_LIMIT {
                 return Err(body::too_large());
             }
-            let reply = match &route.remote {
+            let mut reply = match &route.remote {
                 Some(remote) => Box::pin(self.relay(caller, &route, remote).call(route.verb, body)).await?,
                 None => {
                     let mut request = self.request(caller, &route).await?;
@@ -213,9 +218,26 @@ impl Calls {
                     self.gate.execute(request).await.0?
                 }
             };
+            if let Content::List(listing) = &mut reply.content {
+                self.bound(listing, route.verb)?;
+            }
             Ok((reply.code, response(reply)))
         });
         Ok(self.pass((caller, &route), body_bytes, work).await?.0)
+    }
+
+    /// Keeps a list that was not asked for in pages within what one message may take of the machine's memory.
+    fn bound(&self, listing: &mut Listing, verb: Verb) -> Result<(), StatusError> {
+        // No component reads what a collection had, and the deletes have succeeded.
+        if verb == Verb::DeleteCollection && listing.json_length() > PAGE_BYTES {
+            listing.entries.clear();
+        }
+        let max_bytes = (self.gate.pipeline.cache.memory().usage().machine / UNPAGED_DIVISOR).max(2 * PAGE_BYTES);
+        if listing.json_length() <= max_bytes {
+            return Ok(());
+        }
+        let why = format!("the list has more than {} MiB: ask for it in pages, with a limit", max_bytes >> 20);
+        Err(StatusError::request_entity_too_large(why))
     }
 
     async fn open_watch(

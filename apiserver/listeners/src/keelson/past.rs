@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt, stream};
-use http::{Method, header};
+use http::Method;
 use keelson_objects::status::StatusError;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use apiserver_history::past::Past;
 
@@ -21,11 +21,10 @@ use crate::flow_control::Held;
 use crate::gate::Gate;
 use crate::messages::message::{Body, Build, Head, Response, not_found};
 use crate::messages::path::ResourcePath;
-use crate::messages::{message, path, warnings};
+use crate::messages::{message, path};
 use crate::pages::discovery::Discovery;
 use crate::pipeline::{Content, Options, Reply};
 use crate::registry::Kinds;
-use crate::tables;
 use crate::user::User;
 
 const MAX_WATCH_TIME: Duration = Duration::from_secs(3600);
@@ -71,12 +70,13 @@ pub(crate) async fn respond(gate: &Gate, user: &Arc<User>, read: Read<'_>) -> Re
         let missing = || StatusError::not_found(&kind.as_group_resource(), &path.name);
         return Err(warnings.first().map_or_else(missing, StatusError::gone));
     }
-    let content = match form.accepted.view {
-        View::Table(version) => return table(listing, version, past.seconds(), form, &warnings).await,
-        _ if verb == "get" => Content::Object(listing.entries[0].to_json()),
+    // A table shows the ages of that time, also of a single object.
+    let (form, is_table) = (Form { now: Some(past.seconds()), ..form }, matches!(form.accepted.view, View::Table(_)));
+    let content = match verb {
+        "get" if !is_table => Content::Object(listing.entries[0].to_json()),
         _ => Content::List(listing),
     };
-    let response = respond::respond(&kind, Reply { code: 200, content, warnings }, form, head, &mut None).await;
+    let response = respond::respond(&kind, Reply { code: 200, content, warnings }, form, user, head, &mut None).await;
     Ok(response.map(|body| match body {
         Body::Chunks(chunks, length) => Body::Chunks(holding(chunks, held).boxed_local(), length),
         whole => whole,
@@ -94,39 +94,10 @@ async fn discovery(past: &Past, caller: &Caller, path: &str, head: &Head) -> Res
     let (cluster, settings) = (&caller.cluster, caller.cluster.settings());
     let mut kinds = cluster.registry().kinds().to_vec();
     if path.starts_with("/apis") {
-        kinds.extend(past.custom_kinds(cluster, "").await?);
+        kinds.extend(past.custom_kinds(cluster).await?);
     }
     let address = std::net::SocketAddr::new(settings.advertise_address, settings.secure_port).to_string();
     Ok(Discovery::new(&Kinds::new(0, kinds, Vec::new()), &address).respond_to(path, head).unwrap_or_else(not_found))
-}
-
-/// Ages are those of that time.
-async fn table(
-    listing: Listing,
-    version: &'static str,
-    now: i64,
-    form: Form,
-    warnings: &[String],
-) -> Result<Response, StatusError> {
-    let rendered = keelson_process::spawn_blocking(move || {
-        let meta = tables::Meta { resource_version: listing.revision.to_string(), ..tables::Meta::default() };
-        let render =
-            |objects: &[Value]| tables::render(&listing.kind, objects, form.include, &meta, version, true, now);
-        let mut table = render(&[]);
-        // Parsed objects are many times their size.
-        for entries in listing.entries.chunks(100) {
-            let objects = entries.iter().map(|entry| entry.value()).collect::<Result<Vec<_>, _>>()?;
-            if let (Some(rows), Some(more)) = (table["rows"].as_array_mut(), render(&objects)["rows"].as_array_mut()) {
-                rows.append(more);
-            }
-        }
-        encode::value_document(&table, form.accepted.encoding, form.pretty)
-    });
-    let mut builder = message::ok();
-    for warning in warnings::headers(warnings) {
-        builder = builder.header(header::WARNING, warning);
-    }
-    Ok(respond::send(builder, rendered.await.map_err(StatusError::internal)??, form))
 }
 
 /// The objects of that moment, if they are asked for. Nothing happens after them.
@@ -139,11 +110,10 @@ fn watch(mut listing: Listing, held: Held, read: &Read<'_>) -> Result<Response, 
     let encoding = if kind.form.is_some() { Encoding::Json } else { accepted.encoding };
     let metadata = json!({ "resourceVersion": listing.revision.to_string(), "annotations": { "k8s.io/initial-events-end": "true" } });
     let end = json!({ "kind": kind.kind, "apiVersion": kind.api_version(), "metadata": metadata });
-    let end = (options.send_initial_events == Some(true)).then_some(Ok(("BOOKMARK", end)));
-    let events = listing.entries.into_iter().map(|entry| entry.value().map(|object| ("ADDED", object))).chain(end);
-    let frames = stream::iter(events.enumerate()).map(move |(index, event)| {
-        let (change, object) = event?;
-        encode::watch_frame(change, &views::of_object(&kind, object, accepted.view, include, index == 0), encoding)
+    let end = (options.send_initial_events == Some(true)).then(|| ("BOOKMARK", end.to_string().into()));
+    let events = listing.entries.into_iter().map(|entry| ("ADDED", entry.to_json())).chain(end);
+    let frames = stream::iter(events.enumerate()).map(move |(index, (change, json))| {
+        encode::watch_frame(change, &views::of_object(&kind, &json, accepted.view, include, index == 0)?, encoding)
     });
     let timeout = u64::try_from(options.timeout_seconds).ok().filter(|seconds| *seconds > 0).map(Duration::from_secs);
     let silence = tokio::time::sleep(timeout.unwrap_or(MAX_WATCH_TIME).min(MAX_WATCH_TIME));

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use flate2::{Compression, write::GzEncoder};
-use futures::{Stream, StreamExt, stream};
+use futures::{Stream, StreamExt, TryStreamExt, stream};
 use http::Version;
 use http_body_util::BodyExt;
 use hyper::body::{Body, Incoming};
@@ -113,10 +113,12 @@ pub(crate) fn list_chunks(listing: Listing) -> impl Stream<Item = Bytes> {
 }
 
 /// Compresses a stream of chunks. The fastest level, as upstream uses for lists.
-pub(crate) fn gzip(chunks: impl Stream<Item = Bytes>) -> impl Stream<Item = Bytes> {
-    let ended = stream::once(async { None });
+pub(crate) fn gzip<Error>(
+    chunks: impl Stream<Item = Result<Bytes, Error>>,
+) -> impl Stream<Item = Result<Bytes, Error>> {
+    let ended = stream::once(async { Ok(None) });
     let mut encoder = Some(GzEncoder::new(Vec::with_capacity(CHUNK / 4), Compression::fast()));
-    chunks.map(Some).chain(ended).filter_map(move |chunk| {
+    chunks.map_ok(Some).chain(ended).try_filter_map(move |chunk| {
         let compressed = match (chunk, &mut encoder) {
             (Some(chunk), Some(open)) => {
                 // Writing to memory does not fail.
@@ -126,7 +128,6 @@ pub(crate) fn gzip(chunks: impl Stream<Item = Bytes>) -> impl Stream<Item = Byte
             (None, open) => open.take().and_then(|encoder| encoder.finish().ok()).unwrap_or_default(),
             (Some(_), None) => Vec::new(),
         };
-        let ready = (!compressed.is_empty()).then(|| Bytes::from(compressed));
-        async move { ready }
+        std::future::ready(Ok((!compressed.is_empty()).then(|| Bytes::from(compressed))))
     })
 }

@@ -17,6 +17,16 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 static OBJECTS: Gauges = Gauges::new("apiserver_storage_objects", "Stored objects", &["resource"]);
 static SIZE: Gauges =
     Gauges::new("apiserver_storage_size_bytes", "The size of the store's database on disk", &["storage_cluster_id"]);
+static OBJECT_MEMORY: Gauges = Gauges::new(
+    "keelson_apiserver_object_memory_bytes",
+    "The memory that the cluster's objects take, by estimate",
+    &[],
+);
+static OBJECT_MEMORY_LIMIT: Gauges = Gauges::new(
+    "keelson_apiserver_object_memory_limit_bytes",
+    "The memory of objects at which creates are rejected",
+    &[],
+);
 static UNAVAILABLE: Gauges =
     Gauges::new("aggregator_unavailable_apiservice", "Whether an extension API server is unavailable", &["name"]);
 static LAST_BACKUP: Gauges = Gauges::new(
@@ -40,6 +50,9 @@ pub fn register(metrics: &Metrics, pipeline: &Arc<Pipeline>) {
             let resource = format!("{}.{}", kind.resource, kind.group);
             OBJECTS.set(&[resource.trim_end_matches('.')], pipeline.cache.snapshot(kind).len() as f64);
         }
+        let usage = pipeline.cache.memory().usage();
+        OBJECT_MEMORY.set(&[], usage.used as f64);
+        OBJECT_MEMORY_LIMIT.set(&[], usage.limit as f64);
         measure_backups(&pipeline);
         UNAVAILABLE.clear();
         for remote in remotes.all(&pipeline.cluster()) {

@@ -321,7 +321,7 @@ fn aggregated_resource(kind: &Kind) -> Value {
 }
 
 fn document(value: &Value) -> Document {
-    let body = Bytes::from(serde_json::to_vec(value).expect("a JSON value always serializes"));
+    let body = Bytes::from(format!("{value}\n"));
     Document { etag: etag_of(&body), body }
 }
 

@@ -18,6 +18,8 @@ use crate::messages::message::{Build, Head, Response, not_found};
 use crate::registry::Derived;
 use crate::table::{OPENID_CONFIGURATION, OPENID_KEYS};
 
+const EXPIRY_INTERVAL: std::time::Duration = std::time::Duration::from_secs(300);
+
 pub(super) struct Pages {
     gate: Arc<Gate>,
     discovery: Derived<Discovery>,
@@ -35,6 +37,15 @@ impl Pages {
         let version = version_document(&git_version);
         let documents = Derived::new(move |kinds, last| openapi::documents(kinds, &git_version, last));
         Pages { gate, discovery, documents, process, version }
+    }
+
+    /// Drops the documents of kinds that have gone, also when nobody asks for new ones. Runs until it is dropped.
+    pub async fn expire_regularly(&self) {
+        loop {
+            tokio::time::sleep(EXPIRY_INTERVAL).await;
+            self.discovery.drop_outdated(&self.gate.pipeline.registry);
+            self.documents.drop_outdated(&self.gate.pipeline.registry);
+        }
     }
 
     pub async fn respond(&self, page: Page, head: &Head) -> Result<Response, StatusError> {

@@ -56,7 +56,7 @@ fn may_be_costly(Request { kind, body, subresource, .. }: &Request) -> bool {
 }
 
 fn size(pipeline: &Arc<Pipeline>, request: &Request) -> usize {
-    let is_change = matches!(request.verb, Verb::Update | Verb::Patch);
+    let is_change = matches!(request.verb, Verb::Update | Verb::Patch | Verb::Delete);
     let stored = is_change.then(|| pipeline.cache.get(&request.kind, &request.namespace, &request.name)).flatten();
     request.body.bytes.len() + stored.map_or(0, |stored| stored.json_length())
 }

@@ -84,7 +84,12 @@ impl Listener {
 
     /// Starts the HTTP server, and another one if that panics. The server goes on when this is dropped.
     pub async fn keep(&mut self) {
-        if let Err(error) = supervised!("rest-listener", self.until_ended()).await {
+        let router = self.router.clone();
+        let ended = tokio::select! {
+            ended = supervised!("rest-listener", self.until_ended()) => ended,
+            () = supervised!("document-expiry", router.pages.expire_regularly()) => Ok(()),
+        };
+        if let Err(error) = ended {
             self.shutdown.fail(format!("the REST listener failed: {error}"));
         }
     }

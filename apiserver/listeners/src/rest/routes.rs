@@ -40,7 +40,7 @@ const LARGE_RESPONSE_BYTES: u64 = 1 << 20;
 pub(crate) struct Router {
     pub gate: Arc<Gate>,
     remotes: Remotes,
-    pages: Pages,
+    pub pages: Pages,
 }
 
 impl Router {
@@ -201,7 +201,13 @@ impl<'a> Route<'a> {
         let is_interactive = ["curl", "Wget", "Mozilla/5.0"].iter().any(|browser| agent.starts_with(browser));
         let gzip = head.text(header::ACCEPT_ENCODING).split(',').any(|coding| coding.trim().starts_with("gzip"));
         let has_pretty_parameter = head.query().contains("pretty=");
-        Ok(Form { accepted, include, pretty: query.pretty || (is_interactive && !has_pretty_parameter), gzip })
+        Ok(Form {
+            accepted,
+            include,
+            pretty: query.pretty || (is_interactive && !has_pretty_parameter),
+            gzip,
+            now: None,
+        })
     }
 }
 
@@ -252,7 +258,8 @@ async fn serve(
         (Handler::MethodNotAllowed, ..) => return Err(StatusError::method_not_allowed()),
         (Handler::NotFound | Handler::Resource | Handler::Extension, ..) => return Ok(not_found()),
     };
-    if head.method == Method::GET && response.body().length() >= Some(LARGE_RESPONSE_BYTES) {
+    let is_large = response.body().length().map_or(route.verb == "list", |length| length >= LARGE_RESPONSE_BYTES);
+    if head.method == Method::GET && is_large {
         gate.tenants.buffer_response(user, 0)?;
     }
     Ok(response)
@@ -310,7 +317,9 @@ async fn serve_resource(
         request.options.forget_delete_options();
     }
     match gate.execute(request).await {
-        (Ok(response), _) => Ok(respond::respond(&kind, response, exchange.form, head, &mut exchange.payload).await),
+        (Ok(response), _) => {
+            Ok(respond::respond(&kind, response, exchange.form, user, head, &mut exchange.payload).await)
+        }
         (Err(failure), warnings) => {
             exchange.warnings = warnings.into_iter().chain(kind.deprecation.as_deref().map(str::to_owned)).collect();
             Err(failure)

@@ -12,11 +12,10 @@ use super::{conversion, follow::Known, kinds};
 use crate::cache::Entry;
 use crate::cluster::Cluster;
 use crate::kinds::custom_resource_definition::{CLEANUP, set_condition};
+use crate::pipeline::concurrent_deletes;
 use crate::registry::{Form, Kind, Verb};
 use crate::request::{Body, Request};
 
-/// Deletes that are under way at once.
-const CONCURRENT: usize = 32;
 const POLL_EVERY: Duration = Duration::from_secs(5);
 /// After so long people are told that something holds the objects.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -94,7 +93,7 @@ impl Cleanup {
             let left = present.iter().filter(|entry| !is_deleted(entry));
             let requests: Vec<Request> = left.map(|entry| deletion(kind, entry)).collect::<Result<_, _>>()?;
             let deletes = stream::iter(requests).map(|request| async move { self.cluster.remove(&request).await });
-            let ended: Vec<_> = deletes.buffer_unordered(CONCURRENT).collect().await;
+            let ended: Vec<_> = deletes.buffer_unordered(concurrent_deletes(present.iter())).collect().await;
             ended.into_iter().collect::<Result<(), StatusError>>()?;
             if since.elapsed() > TIMEOUT {
                 let message =

@@ -23,7 +23,15 @@ pub struct Metadata {
     pub creation_timestamp: String,
     pub deletion_timestamp: Option<String>,
     pub finalizers: Vec<String>,
-    pub annotations: std::collections::HashMap<String, String>,
+    pub annotations: Annotations,
+}
+
+/// The one annotation that the server reads. kubectl's would be a second copy of the schemas.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Annotations {
+    #[serde(rename = "api-approved.kubernetes.io")]
+    pub approval: String,
 }
 
 #[derive(Debug, Default, Deserialize)]

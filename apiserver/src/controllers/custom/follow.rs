@@ -81,17 +81,18 @@ fn same_kinds(left: &[Arc<Kind>], right: &[Arc<Kind>]) -> bool {
 }
 
 /// What was made of the last state stays, as long as the definition defines the same.
-fn read(cluster: &Cluster, entry: &Entry, before: Option<&Known>) -> Known {
+fn read(cluster: &Cluster, entry: &Arc<Entry>, before: Option<&Known>) -> Known {
     let definition = Definition::read(&entry.to_json()).unwrap_or_else(|error| {
         tracing::error!(name = entry.name(), %error, "a definition cannot be read, and is not served");
         Definition::unreadable(entry.name())
     });
-    let revision = entry.revision();
+    let (revision, shared) = (entry.revision(), entry.clone());
+    let json = move || shared.to_json();
     if let Some(before) = before.filter(|before| before.source.digest == definition.digest) {
-        before.source.renew(entry.to_json());
+        before.source.renew(json);
         return Known { revision, definition, source: before.source.clone(), kinds: before.kinds.clone() };
     }
-    let source = Arc::new(Source::new(entry.to_json(), definition.digest));
+    let source = Arc::new(Source::new(json, definition.digest));
     let mut kinds = kinds::of(&definition, &source);
     conversion::connect(cluster, &definition, &source, &mut kinds);
     let kinds = kinds.into_iter().map(|kind| cluster.registry().number(kind)).collect();

@@ -117,7 +117,7 @@ mod tests {
         }
         let json = definition.to_string();
         let definition = Definition::read(json.as_bytes()).unwrap();
-        of(&definition, &Arc::new(Source::new(json.into(), definition.digest)))
+        of(&definition, &Arc::new(Source::new(move || json.clone().into(), definition.digest)))
     }
 
     fn widgets() -> Value {

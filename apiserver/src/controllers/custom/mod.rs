@@ -28,7 +28,8 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// The kinds of a definition that is not served, such as one from the history. They convert nothing.
 pub(crate) fn kinds_of(json: &bytes::Bytes) -> Vec<crate::registry::Kind> {
     let Ok(definition) = definition::Definition::read(json) else { return Vec::new() };
-    kinds::of(&definition, &std::sync::Arc::new(crate::registry::Source::new(json.clone(), definition.digest)))
+    let json = json.clone();
+    kinds::of(&definition, &std::sync::Arc::new(crate::registry::Source::new(move || json.clone(), definition.digest)))
 }
 
 pub struct Custom {

@@ -33,7 +33,7 @@ pub fn plan<'d>(definition: &Definition, all: impl IntoIterator<Item = (&'d Defi
             conditions.push(condition);
         }
     };
-    let approved = approval::of(&definition.spec.group, approval::annotation(&definition.metadata.annotations));
+    let approved = approval::of(&definition.spec.group, &definition.metadata.annotations.approval);
     if let Some(approval) = approved {
         say("KubernetesAPIApprovalPolicyConformant", approval.status, approval.reason, &approval.message);
     }

@@ -123,6 +123,7 @@ mod tests {
             "pod-logs-dir",
             "root-dir",
             "runtime-dir",
+            "scratch-dir",
             "state-dir",
             "trace-dir",
         ];

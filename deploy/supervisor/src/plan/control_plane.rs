@@ -105,6 +105,7 @@ pub fn apiserver(cluster: &Cluster, layout: &Layout, facts: &Facts) -> ProcessSp
         .optional("cluster-dns", cluster.networking.has(Part::Dns).then(|| cluster.dns_address()))
         .optional("pod-network", pod_network(cluster))
         .path("history-dir", layout.state().join("history"))
+        .path("scratch-dir", layout.state())
         .traces("apiserver");
     let flags = flags.optional("virtual-ip", cluster.virtual_ip.filter(|_| !cluster.is_trial));
     let flags = if cluster.writes_audit_log { flags.path("audit-log-path", layout.log("audit")) } else { flags };

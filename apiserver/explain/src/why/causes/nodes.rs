@@ -95,6 +95,9 @@ causes! {
     StoreFull(member: String):
         ("the store is out of space, on a disk or by its quota, and takes little but deletions{}", after(", says member ", member)),
         "free space on that server's disk, or delete objects and run `sudo keelson store defrag`; writes then resume by themselves";
+    ObjectsFillMemory(limit_mib: usize, machine_mib: usize):
+        "the cluster's objects take all the memory that this server has for them, {limit_mib} MiB of its {machine_mib} MiB, so no more can be created",
+        "delete objects that are no longer needed, or give the servers more memory; creates then resume by themselves";
     StoreMembersDiffer(member: String):
         ("the store's members have different data and no quorum tells which is right, so it serves nothing{}",
             after(", says member ", member)),
