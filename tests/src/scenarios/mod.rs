@@ -16,6 +16,7 @@ mod disks;
 mod exclusive_cpus;
 mod explain;
 mod faults;
+mod full_store;
 mod gateway_api;
 mod hangs;
 mod history;
@@ -28,6 +29,7 @@ mod joining;
 mod kubectl;
 mod leaving;
 mod life_cycle;
+mod large_objects;
 mod liveness;
 mod lost_quorum;
 mod machines;
@@ -109,6 +111,7 @@ pub fn all() -> Vec<Scenario<World>> {
     scenarios.extend(operations::SCENARIOS);
     scenarios.extend(history::APART);
     scenarios.extend(disks::SCENARIOS);
+    scenarios.push(full_store::SCENARIO);
     scenarios.extend(one_node::SCENARIOS);
     scenarios.extend(steady::SCENARIOS);
     scenarios.extend(liveness::SCENARIOS);
@@ -137,6 +140,7 @@ pub fn long() -> Vec<Scenario<World>> {
         .chain(explain::LONG)
         .chain(acme::LONG)
         .chain(steady::LONG)
+        .chain(large_objects::LONG)
         .chain(liveness::LONG)
         .chain(hangs::LONG)
         .chain(incarnations::LONG)
