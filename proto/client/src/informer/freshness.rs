@@ -280,7 +280,7 @@ mod tests {
         writes.note(Verb::Create, &target("configmaps", ""), Some(&response(201, created.clone())));
         progress.revision.send_replace(6);
         assert!(!is_visible().await);
-        let object = hold(Arc::new(serde_json::from_value::<ConfigMap>(created).expect("a ConfigMap")));
+        let object = hold(serde_json::from_value::<ConfigMap>(created).expect("a ConfigMap"), 0);
         cache.apply(vec![Change::Applied(object.clone())]);
         progress.revision.send_replace(7);
         assert!(is_visible().await);
