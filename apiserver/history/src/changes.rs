@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
-use keelson_objects::{protobuf, status::StatusError};
+use keelson_objects::status::StatusError;
 use prost::Message;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
-use serde_json::value::{RawValue, to_raw_value};
+use serde_json::value::RawValue;
 
 use super::diff::{self, Field};
 use super::files::{Action, Filter, Readable, Step, View, time_text};
@@ -219,12 +219,6 @@ impl Page<'_> {
     }
 }
 
-/// A stored value as JSON. A store that was moved here from upstream has protobuf.
-fn json(value: &[u8]) -> Option<Box<RawValue>> {
-    let text = serde_json::from_slice::<Box<RawValue>>(value).ok();
-    text.or_else(|| to_raw_value(&protobuf::decode(value).ok()?).ok()).filter(|text| text.get().starts_with('{'))
-}
-
 /// What a change tells of an object beside its fields.
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -257,7 +251,7 @@ fn describe(
     let records: Vec<&Readable> = steps.iter().flat_map(|step| step.before.iter().chain([&step.after])).collect();
     let mut objects: Vec<Option<Box<RawValue>>> = vec![None; records.len()];
     view.each_value(&records, |index, value| {
-        objects[index] = json(value);
+        objects[index] = past::json(value);
         Ok(())
     })?;
     let (mut objects, mut changes) = (objects.into_iter(), Vec::new());

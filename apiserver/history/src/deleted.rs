@@ -3,13 +3,15 @@
 use std::io;
 use std::sync::Arc;
 
+use bytes::Bytes;
+use futures::stream::{self, BoxStream, Stream, StreamExt};
 use keelson_objects::{meta, status::StatusError};
 use serde::Serialize;
 use serde_json::Value;
 use serde_json::value::{RawValue, to_raw_value};
 
 use super::dependents::{self, Ownership};
-use super::files::{Moment, Readable, View, When, time_text};
+use super::files::{self, Moment, Readable, View, When, time_text};
 use super::names::Name;
 use super::shared::QUERIES;
 use super::{History, past, rights};
@@ -19,29 +21,39 @@ use crate::request_info::RequestInfo;
 
 /// The revisions of an object that are searched, from its newest.
 const DEPTH: usize = 10_000;
-const RESPONSE_BYTES: usize = 128 << 20;
+/// The most that one deletion brings back. The server sends it in batches, and the client holds all of it.
+const MAX_RESPONSE_BYTES: usize = 128 << 20;
+/// The size of the objects that are read and sent at once.
+const BATCH_BYTES: usize = 4 << 20;
 
+/// An object's last deletion, as far as it fits into memory. The response also has the lists of [`Taken`].
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Deleted {
+struct Deleted {
     /// When it was gone.
     time: String,
     /// The last one of the cluster that had it.
     revision: i64,
     /// As it was before its deletion began.
     object: Value,
-    /// What was in a Namespace, or of a CustomResourceDefinition, at that time.
-    contents: Vec<Content>,
-    /// What the garbage collector took along with these, as it was at that time.
-    dependents: Vec<Content>,
     /// There may have been more, which the caller may not list, or in a namespace whose history was shortened.
     is_partial: bool,
 }
 
+/// The objects that went with a deleted one. Their values are read while the response is sent.
+#[derive(Default)]
+struct Taken {
+    /// What was in a Namespace, or of a CustomResourceDefinition, at that time.
+    contents: Vec<(Name, Readable)>,
+    /// What the garbage collector took along with these, as it was at that time.
+    dependents: Vec<(Name, Readable)>,
+}
+
+/// An item of the response's lists.
 #[derive(Serialize)]
-struct Content {
+struct Content<'a> {
     #[serde(flatten)]
-    name: Name,
+    name: &'a Name,
     /// None: its value was forgotten. Parsed objects are many times their size.
     object: Option<Box<RawValue>>,
 }
@@ -89,26 +101,58 @@ pub async fn revision(history: &Arc<History>, caller: &Caller, parameters: &Para
     history.read(&view, move |_, view| object(view, &found)).await?.ok_or_else(|| forgotten(&name))
 }
 
-/// `GET history/deleted`: the object's last deletion.
+/// `GET history/deleted`: the object's last deletion, as the chunks of a JSON object.
 #[keelson_process::boxed]
-pub async fn last(history: &Arc<History>, caller: &Caller, parameters: &Parameters) -> Result<Deleted, StatusError> {
+pub async fn last(
+    history: &Arc<History>,
+    caller: &Caller,
+    parameters: &Parameters,
+) -> Result<BoxStream<'static, Result<Bytes, StatusError>>, StatusError> {
     let name = Name::from(parameters);
+    // The turn ends before the response is sent, so that a slow client holds up nobody.
     let _turn = QUERIES.take(&caller.user).await;
     let (view, records) = records(history, caller, &name).await?;
+    let (deleted, Taken { contents, dependents }) = search(history, caller, &view, name, records).await?;
+    let bytes: usize = contents.iter().chain(&dependents).map(|(_, found)| found.record.length as usize).sum();
+    if bytes > MAX_RESPONSE_BYTES {
+        let mebibytes = MAX_RESPONSE_BYTES >> 20;
+        let message = format!("its objects are larger than {mebibytes} MiB: get them with `keelson at`");
+        return Err(StatusError::request_entity_too_large(message));
+    }
+    let mut opening = serde_json::to_vec(&deleted).map_err(StatusError::internal)?;
+    // The lists go before the closing brace.
+    opening.pop();
+    opening.extend(br#","contents":["#);
+    let text = |text: Bytes| stream::iter([Ok(text)]);
+    let chunks = text(opening.into())
+        .chain(items(history.clone(), view.clone(), contents))
+        .chain(text(r#"],"dependents":["#.into()))
+        .chain(items(history.clone(), view, dependents))
+        .chain(text("]}\n".into()));
+    Ok(chunks.boxed())
+}
+
+/// Finds the last deletion among an object's records, and what went with it.
+async fn search(
+    history: &Arc<History>,
+    caller: &Caller,
+    view: &Arc<View>,
+    name: Name,
+    records: Vec<Readable>,
+) -> Result<(Deleted, Taken), StatusError> {
     let deletion = records.iter().position(|found| found.is_deleted()).filter(|deletion| deletion + 1 < records.len());
     let deletion = deletion.ok_or_else(|| {
         StatusError::gone(format!("the history has no deletion of {} {:?}", name.resource, name.name))
     })?;
     let time = time_text(records[deletion].record.time);
-    let search = history.read(&view, move |_, view| before_deletion(view, &records[deletion..]));
+    let search = history.read(view, move |_, view| before_deletion(view, &records[deletion..]));
     let (object, revision) = search.await?.ok_or_else(|| forgotten(&name))?;
     let has_contents = name.is("", "namespaces") || name.is(DEFINITIONS.group, DEFINITIONS.resource);
-    let mut deleted =
-        Deleted { time, revision, object, contents: Vec::new(), dependents: Vec::new(), is_partial: true };
-    let moment = match history.read(&view, move |_, view| view.moment(When::Revision(revision))).await? {
+    let mut deleted = Deleted { time, revision, object, is_partial: true };
+    let moment = match history.read(view, move |_, view| view.moment(When::Revision(revision))).await? {
         Ok(moment) => moment,
         Err(why) if has_contents => return Err(StatusError::gone(why)),
-        Err(_) => return Ok(deleted),
+        Err(_) => return Ok((deleted, Taken::default())),
     };
     if name.is("", "namespaces") && moment.left_out().contains(&name.name) {
         return Err(StatusError::gone(past::left_out(&name.name)));
@@ -116,17 +160,17 @@ pub async fn last(history: &Arc<History>, caller: &Caller, parameters: &Paramete
     let lacks_some = name.namespace.is_empty() && !name.is("", "namespaces") && !moment.left_out().is_empty();
     deleted.is_partial = lacks_some || !caller.may(RequestInfo::list("*", "*", &name.namespace)).await;
     let (mut contents, mut others) = (Vec::new(), Vec::new());
-    for (other, found) in within_reach(history, caller, &view, name.clone(), moment.clone()).await? {
+    for (other, found) in within_reach(history, caller, view, name.clone(), moment.clone()).await? {
         if is_content(&other, &name) { &mut contents } else { &mut others }.push((other, found));
     }
     let (mut gone, cluster) = (vec![meta::uid(&deleted.object).to_owned()], caller.cluster.clone());
-    let read = history.read(&view, move |history, view| {
-        let mut room = RESPONSE_BYTES;
-        let contents = values(view, &Vec::from_iter(&contents), &mut room)?;
+    let read = history.read(view, move |history, view| {
         // What is in a namespace owns nothing outside it.
         if !name.is("", "namespaces") {
-            let objects = contents.iter().filter_map(|content| content.object.as_ref());
-            gone.extend(objects.map(|object| Ownership::of(object.get().as_bytes()).uid));
+            view.each_value(&Vec::from_iter(contents.iter().map(|(_, found)| found)), |_, value| {
+                gone.push(Ownership::of(value).uid);
+                Ok(())
+            })?;
         }
         let present = |key: &[u8]| {
             let [group, resource, namespace, name] = history.names.split(key)?;
@@ -134,10 +178,9 @@ pub async fn last(history: &Arc<History>, caller: &Caller, parameters: &Paramete
         };
         let records = Vec::from_iter(others.iter().map(|(_, found)| found));
         let taken = dependents::taken_along(view, &moment, &records, gone, present)?;
-        Ok((contents, values(view, &Vec::from_iter(taken.into_iter().map(|index| &others[index])), &mut room)?))
+        Ok(Taken { contents, dependents: taken.into_iter().map(|index| others[index].clone()).collect() })
     });
-    (deleted.contents, deleted.dependents) = read.await?;
-    Ok(deleted)
+    Ok((deleted, read.await?))
 }
 
 /// `records` begin with a deletion. Returns the last state that was not terminating, and the last revision of the cluster that had it.
@@ -188,18 +231,39 @@ async fn within_reach(
     Ok(allowed)
 }
 
-/// `room` is the bytes that are left in the response.
-fn values(view: &View, records: &[&(Name, Readable)], room: &mut usize) -> io::Result<Vec<Content>> {
-    let too_large = || {
-        io::Error::new(io::ErrorKind::OutOfMemory, "its objects are larger than 128 MiB: get them with `keelson at`")
-    };
-    *room =
-        room.checked_sub(records.iter().map(|(_, found)| found.record.length as usize).sum()).ok_or_else(too_large)?;
-    let mut contents: Vec<Content> =
-        records.iter().map(|(name, _)| Content { name: name.clone(), object: None }).collect();
-    view.each_value(&Vec::from_iter(records.iter().map(|(_, found)| found)), |index, value| {
+/// Streams the items of a JSON list, a batch at a time.
+fn items(
+    history: Arc<History>,
+    view: Arc<View>,
+    records: Vec<(Name, Readable)>,
+) -> impl Stream<Item = Result<Bytes, StatusError>> {
+    let records = Arc::new(records);
+    stream::try_unfold(0, move |sent| {
+        let (history, view, records) = (history.clone(), view.clone(), records.clone());
+        async move {
+            let end = sent + files::count_within(records[sent..].iter().map(|(_, found)| found), BATCH_BYTES);
+            if end == sent {
+                return Ok(None);
+            }
+            let chunk = history.read(&view, move |_, view| encode(view, &records[sent..end], sent == 0)).await?;
+            Ok(Some((chunk, end)))
+        }
+    })
+}
+
+/// Reads the values of a batch, and writes them as items of a JSON list.
+fn encode(view: &View, batch: &[(Name, Readable)], opens_list: bool) -> io::Result<Bytes> {
+    let mut contents = Vec::from_iter(batch.iter().map(|(name, _)| Content { name, object: None }));
+    view.each_value(&Vec::from_iter(batch.iter().map(|(_, found)| found)), |index, value| {
         contents[index].object = past::parse(value).map(|object| to_raw_value(&object)).transpose()?;
         Ok(())
     })?;
-    Ok(contents)
+    let mut chunk = Vec::new();
+    for (index, content) in contents.into_iter().enumerate() {
+        if index > 0 || !opens_list {
+            chunk.push(b',');
+        }
+        serde_json::to_writer(&mut chunk, &content)?;
+    }
+    Ok(chunk.into())
 }

@@ -9,6 +9,7 @@
 
 pub mod changes;
 mod copies;
+mod definitions;
 pub mod deleted;
 mod dependents;
 mod diff;

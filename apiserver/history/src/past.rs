@@ -3,14 +3,16 @@
 use std::io;
 use std::sync::Arc;
 
+use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD};
 use keelson_objects::{meta, protobuf, status::StatusError};
 use serde::Serialize;
 use serde_json::Value;
+use serde_json::value::{RawValue, to_raw_value};
 
-use super::files::{self, Moment, View, When, Window, time_text, timeline};
+use super::files::{self, Moment, Readable, View, When, Window, time_text, timeline};
 use super::names::{Name, is_within};
 use super::shared::QUERIES;
-use super::{History, rights};
+use super::{History, definitions, rights};
 use crate::cache::{self, Entry, Listing, Selection, converted};
 use crate::caller::{Caller, Parameters};
 use crate::cluster::{Cluster, DEFINITIONS};
@@ -20,8 +22,12 @@ use crate::request_info::Target;
 
 /// A client's clock may be ahead by this much, and its "now" is still the present.
 const CLOCK_SKEW: i64 = 5_000_000;
-/// A list of the past is not paged.
-const LIST_BYTES: usize = 1 << 30;
+/// A list with a limit is cut into pages of about this size. The limit's number is not kept to, because each page scans the indexes.
+const PAGE_BYTES: usize = 8 << 20;
+/// A list without a limit is in memory as a whole. It may take the machine's memory divided by this, within these bounds.
+const UNPAGED_DIVISOR: usize = 16;
+const MIN_UNPAGED_BYTES: usize = 16 << 20;
+const MAX_UNPAGED_BYTES: usize = 1 << 30;
 
 #[derive(Serialize)]
 pub(super) struct Coverage {
@@ -93,10 +99,54 @@ pub(super) fn parse(value: &[u8]) -> Option<Value> {
     Some(object)
 }
 
+/// Returns a stored value as JSON. A store that was moved here from upstream has protobuf.
+pub(super) fn json(value: &[u8]) -> Option<Box<RawValue>> {
+    let text = serde_json::from_slice::<Box<RawValue>>(value).ok();
+    text.or_else(|| to_raw_value(&protobuf::decode(value).ok()?).ok()).filter(|text| text.get().starts_with('{'))
+}
+
+/// The part of a list that a request asks for.
+enum Extent {
+    Whole,
+    /// A page that begins after this key of the store.
+    PageAfter(Vec<u8>),
+}
+
+/// What the history has of a part of a list.
+struct Listed {
+    /// In the order of their keys.
+    entries: Vec<Arc<Entry>>,
+    /// The keys of the objects whose value the history does not have.
+    forgotten: Vec<String>,
+    /// Empty if nothing follows.
+    continue_token: String,
+}
+
+impl Extent {
+    fn of(verb: &str, options: &Options) -> Result<Extent, StatusError> {
+        if verb != "list" || (options.limit <= 0 && options.continue_token.is_empty()) {
+            return Ok(Extent::Whole);
+        }
+        let invalid = |error| StatusError::bad_request(format!("continue key is not valid: {error}"));
+        BASE64_URL_SAFE_NO_PAD.decode(&options.continue_token).map(Extent::PageAfter).map_err(invalid)
+    }
+
+    /// Returns its part of the records, which are in the order of their keys, and the continue token for the rest.
+    fn cut<'r>(&self, records: &'r [Readable]) -> (&'r [Readable], String) {
+        let Extent::PageAfter(key) = self else { return (records, String::new()) };
+        let rest = &records[records.partition_point(|found| found.record.key[..] <= key[..])..];
+        let page = &rest[..files::count_within(rest, PAGE_BYTES)];
+        let last = page.last().filter(|_| page.len() < rest.len());
+        (page, last.map(|last| BASE64_URL_SAFE_NO_PAD.encode(&last.record.key)).unwrap_or_default())
+    }
+}
+
 pub struct Past {
     history: Arc<History>,
     view: Arc<View>,
     moment: Moment,
+    /// The size beyond which a list without a limit is refused.
+    max_list_bytes: usize,
 }
 
 impl Past {
@@ -108,7 +158,9 @@ impl Past {
             Err(_) => When::Time(time(when).map(|time| if time <= now + CLOCK_SKEW { time.min(now) } else { time })?),
         };
         let view = history.view(cluster).await?;
-        Ok(Past { history: history.clone(), moment: moment(history, &view, when).await?, view })
+        let machine_bytes = cluster.cache().memory().usage().machine;
+        let max_list_bytes = (machine_bytes / UNPAGED_DIVISOR).clamp(MIN_UNPAGED_BYTES, MAX_UNPAGED_BYTES);
+        Ok(Past { history: history.clone(), moment: moment(history, &view, when).await?, view, max_list_bytes })
     }
 
     pub fn seconds(&self) -> i64 {
@@ -119,16 +171,33 @@ impl Past {
         serde_json::json!({ "time": time_text(self.moment.time), "revision": self.moment.revision })
     }
 
-    /// The custom kinds of that time: all, or those of the definition with this name.
+    /// Returns all custom kinds of that time, for discovery. They have no schemas, which may take hundreds of megabytes together.
     #[keelson_process::boxed]
-    pub async fn custom_kinds(&self, cluster: &Cluster, name: &str) -> Result<Vec<Arc<Kind>>, StatusError> {
-        let kind =
-            cluster.registry().served_resource(DEFINITIONS.group, DEFINITIONS.resource).expect("a built-in kind");
+    pub async fn custom_kinds(&self, cluster: &Cluster) -> Result<Vec<Arc<Kind>>, StatusError> {
+        let (prefix, moment) = (definition_kind(cluster).storage_key("", ""), self.moment.clone());
+        let read = self.history.read(&self.view, move |history, view| {
+            // Only the kinds that they define are shown, which discovery tells everybody.
+            let state = moment.state(|key| is_within(key, &prefix))?;
+            let records = Vec::from_iter(state.into_values().filter_map(|found| Window::whole().admit(found)));
+            let mut kinds = vec![Vec::new(); records.len()];
+            view.each_value(&Vec::from_iter(&records), |index, value| {
+                if let Some(outline) = json(value).and_then(|json| definitions::without_schemas(&json).ok()) {
+                    kinds[index].extend((history.kinds_of)(&outline).into_iter().map(Arc::new));
+                }
+                Ok(())
+            })?;
+            Ok(kinds.concat())
+        });
+        read.await
+    }
+
+    /// Returns a custom kind as the CustomResourceDefinition with this name defined it at that time.
+    async fn custom_kind(&self, cluster: &Cluster, name: &str, version: &str) -> Result<Option<Kind>, StatusError> {
+        let kind = definition_kind(cluster);
         let key = kind.storage_key("", name);
-        // Only the kinds that they define are shown, which discovery tells everybody.
-        let (definitions, _) = self.entries(kind, key, Window::whole(), None).await?;
-        let kinds = definitions.iter().flat_map(|entry| (self.history.kinds_of)(&entry.to_json()));
-        Ok(kinds.map(Arc::new).collect())
+        let definitions = self.entries(kind, key, Window::whole(), None, Extent::Whole).await?.entries;
+        let mut kinds = definitions.iter().flat_map(|entry| (self.history.kinds_of)(&entry.to_json()));
+        Ok(kinds.find(|kind| kind.version == version))
     }
 
     /// What a `get`, `list` or `watch` would have begun with, and warnings.
@@ -142,10 +211,7 @@ impl Past {
         let Target { group, version, resource, namespace, .. } = target;
         let kind = match caller.cluster.registry().served(group, version, resource) {
             Some(kind) => Some(kind),
-            None => {
-                let kinds = self.custom_kinds(&caller.cluster, &format!("{resource}.{group}")).await?;
-                kinds.into_iter().find(|kind| kind.version == version)
-            }
+            None => self.custom_kind(&caller.cluster, &format!("{resource}.{group}"), version).await?.map(Arc::new),
         };
         let kind =
             kind.filter(|kind| kind.namespaced() || namespace.is_empty()).ok_or_else(StatusError::no_such_resource)?;
@@ -178,8 +244,9 @@ impl Past {
         name.name = target.name.to_owned();
         let key = self.history.names.key(&name)?;
         let is_converted = stored.converter().is_some();
-        let (mut entries, forgotten) =
-            self.entries(stored.clone(), key, window, Some(selection.clone()).filter(|_| !is_converted)).await?;
+        let early_selection = Some(selection.clone()).filter(|_| !is_converted);
+        let Listed { mut entries, forgotten, continue_token } =
+            self.entries(stored.clone(), key, window, early_selection, Extent::of(verb, options)?).await?;
         if is_converted {
             converted::all(&stored, &mut entries).await?;
             entries.retain(|entry| selection.matches(entry));
@@ -191,29 +258,25 @@ impl Past {
             .map(|key| format!("{key} is left out: its value was forgotten, or its key is lost"))
             .chain(self.moment.left_out().iter().filter(|_| is_partial).take(10).map(|namespace| left_out(namespace)))
             .collect();
-        let listing = Listing {
-            kind: stored,
-            entries,
-            revision: self.moment.revision,
-            continue_token: String::new(),
-            remaining: None,
-        };
+        let listing =
+            Listing { kind: stored, entries, revision: self.moment.revision, continue_token, remaining: None };
         Ok((kind.translation.as_ref().into_iter().fold(listing, |listing, it| listing.translated(&kind, it)), warnings))
     }
 
-    /// In the order of their keys. Also the keys of those whose value the history does not have.
     async fn entries(
         &self,
         kind: Arc<Kind>,
         key: String,
         window: Window,
         selection: Option<Selection>,
-    ) -> Result<(Vec<Arc<Entry>>, Vec<String>), StatusError> {
-        let moment = self.moment.clone();
+        extent: Extent,
+    ) -> Result<Listed, StatusError> {
+        let (moment, max_bytes) = (self.moment.clone(), self.max_list_bytes);
         let read = self.history.read(&self.view, move |_, view| {
             let state = moment.state(|own| is_within(own, &key))?;
             let state: Vec<_> = state.into_values().filter_map(|found| window.admit(found)).collect();
-            let records: Vec<_> = state.iter().collect();
+            let (records, continue_token) = extent.cut(&state);
+            let records = Vec::from_iter(records);
             let relative =
                 |index: usize| String::from_utf8_lossy(&records[index].record.key[kind.storage_prefix.len()..]);
             let (mut entries, mut is_known, mut bytes) = (Vec::new(), vec![false; records.len()], 0);
@@ -226,18 +289,23 @@ impl Past {
                     bytes += value.len();
                     entries.push(Arc::new(entry));
                 }
-                match bytes {
-                    ..=LIST_BYTES => Ok(()),
-                    _ => Err(io::Error::new(
-                        io::ErrorKind::OutOfMemory,
-                        "the list is larger than 1 GiB: name a namespace",
-                    )),
+                if bytes > max_bytes {
+                    let mebibytes = max_bytes >> 20;
+                    let advice = "name a namespace, use a selector, or list with a limit as kubectl does";
+                    let message = format!("the list is larger than {mebibytes} MiB: {advice}");
+                    return Err(io::Error::new(io::ErrorKind::OutOfMemory, message));
                 }
+                Ok(())
             })?;
             entries.sort_unstable_by(|left, right| left.key().cmp(right.key()));
             let forgotten = (0..records.len()).filter(|index| !is_known[*index]);
-            Ok((entries, forgotten.map(|index| relative(index).into_owned()).collect()))
+            let forgotten = forgotten.map(|index| relative(index).into_owned()).collect();
+            Ok(Listed { entries, forgotten, continue_token })
         });
         read.await
     }
+}
+
+fn definition_kind(cluster: &Cluster) -> Arc<Kind> {
+    cluster.registry().served_resource(DEFINITIONS.group, DEFINITIONS.resource).expect("a built-in kind")
 }

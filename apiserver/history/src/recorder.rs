@@ -31,7 +31,6 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from
 const LAST_EVENTS_TIMEOUT: Duration = Duration::from_secs(2);
 /// Each reads up to half of the history's space from the store.
 const SNAPSHOT_ATTEMPTS: usize = 8;
-const SNAPSHOT_PAGE: i64 = 200;
 /// '0' is the character after '/'.
 const ROOT_END: &str = "/registry0";
 /// Leases and Nodes, whose updates without an author are heartbeats.
@@ -224,14 +223,10 @@ impl Recorder<'_> {
         let (history, names, mut usage) = (self.history, left_out.clone(), Usage::default());
         let mut segment =
             history.write(move |archive| NewSegment::create(&archive.directory, &names, &archive.keys())).await?;
-        let (mut draft, mut last_written, mut key) = (Draft::default(), 0, Some(ROOT.as_bytes().to_vec()));
-        while let Some(first) = key.take() {
-            let (limit, revision) = (SNAPSHOT_PAGE, start.revision);
-            let request =
-                RangeRequest { key: first.into(), range_end: ROOT_END.into(), limit, revision, ..Default::default() };
-            let page = self.cluster.store().range(request).await?;
-            key = page.kvs.last().filter(|_| page.more).map(|last| [&last.key[..], &[0]].concat());
-            for pair in page.kvs.into_iter().filter(|pair| history.names.split(&pair.key).is_some()) {
+        let (mut draft, mut last_written) = (Draft::default(), 0);
+        let mut pages = self.cluster.store().pages(ROOT.into(), ROOT_END.into(), start.revision);
+        while let Some(page) = pages.next().await? {
+            for pair in page.into_iter().filter(|pair| history.names.split(&pair.key).is_some()) {
                 last_written =
                     last_written.max(if is_beating(&pair) { pair.create_revision } else { pair.mod_revision });
                 if left_out.contains(history.names.of_key(&pair.key)) {

@@ -27,6 +27,17 @@ impl Deref for Readable {
     }
 }
 
+/// Returns how many of the first records make a batch of `bytes`. Its last record may go beyond that, so no batch is empty.
+pub fn count_within<'r>(records: impl IntoIterator<Item = &'r Readable>, bytes: usize) -> usize {
+    let mut taken = 0;
+    let fits = |found: &&Readable| {
+        let has_room = taken < bytes;
+        taken += found.record.length as usize;
+        has_room
+    };
+    records.into_iter().take_while(fits).count()
+}
+
 impl Window {
     pub fn whole() -> Window {
         Window { since: 0, ends: HashMap::new() }

@@ -29,7 +29,10 @@ pub(crate) async fn respond(
         Route::Changes => json(&changes::list(history, caller, parameters).await?),
         Route::Moment => json(&past::Past::at(history, cluster, parameters.get("at")).await?.describe()),
         Route::Object => json(&deleted::revision(history, caller, parameters).await?),
-        Route::Deleted => json(&deleted::last(history, caller, parameters).await?),
+        Route::Deleted => {
+            let chunks = deleted::last(history, caller, parameters).await?;
+            Ok(message::ok().content_type("application/json").streaming(chunks))
+        }
         Route::Forget => json(&forget::request(history, caller, parameters).await?),
         Route::Files => json(&peers::list(history, cluster, &caller.user).await?),
         Route::File => {
