@@ -9,7 +9,9 @@ use crate::model::Object;
 use crate::user::User;
 
 const OF_TENANT: usize = 64 << 20;
-const OF_ADMINISTRATOR: usize = 1 << 30;
+/// An administrator's request gets the machine's memory divided by this, but at least a tenant's limit and at most the maximum.
+const ADMINISTRATOR_DIVISOR: usize = 8;
+const MAX_OF_ADMINISTRATOR: usize = 1 << 30;
 
 pub struct Memory {
     limit: usize,
@@ -17,8 +19,9 @@ pub struct Memory {
 }
 
 impl Memory {
-    pub fn of(user: &User) -> Memory {
-        Memory { limit: if user.in_group(User::MASTERS) { OF_ADMINISTRATOR } else { OF_TENANT }, used: Cell::new(0) }
+    pub fn of(user: &User, machine_bytes: usize) -> Memory {
+        let of_administrator = (machine_bytes / ADMINISTRATOR_DIVISOR).clamp(OF_TENANT, MAX_OF_ADMINISTRATOR);
+        Memory { limit: if user.in_group(User::MASTERS) { of_administrator } else { OF_TENANT }, used: Cell::new(0) }
     }
 
     /// Counts so many copies of an object. Nothing is given back before the request ends.
@@ -91,12 +94,19 @@ mod tests {
 
     #[test]
     fn endless_objects_end_at_the_limit_and_fail_the_request() {
-        let (memory, mebibyte) = (Memory::of(&User::new("ann", &[])), Value::from("x".repeat(1 << 20)));
+        let (memory, mebibyte) = (Memory::of(&User::new("ann", &[]), usize::MAX), Value::from("x".repeat(1 << 20)));
         for _ in 0..2 {
             assert_eq!(memory.hold(std::iter::repeat_n(mebibyte.clone(), 64)).len(), 64);
         }
         assert!(memory.check().is_ok());
         assert_eq!(memory.hold(std::iter::repeat(mebibyte)).len(), 64);
         assert_eq!(memory.check().map_err(|error| error.code()), Err(413));
+    }
+
+    #[test]
+    fn an_administrator_gets_an_eighth_of_the_machine() {
+        let administrator = User::new("root", &[User::MASTERS]);
+        let limits = [256 << 20, 1 << 30, 64 << 30].map(|machine| Memory::of(&administrator, machine).limit >> 20);
+        assert_eq!(limits, [64, 128, 1024]);
     }
 }

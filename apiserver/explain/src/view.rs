@@ -94,7 +94,8 @@ pub async fn run<Report: Send + 'static>(
 ) -> Result<Report, StatusError> {
     let working = runtime.clone().spawn_blocking(move || {
         let (cache, _turn) = (WatchCache { caller: caller.clone(), runtime: runtime.clone() }, turn);
-        let visible = Visible::new(cache, Timestamp::now(), Memory::of(&caller.user));
+        let memory = Memory::of(&caller.user, caller.cluster.cache().memory().usage().machine);
+        let visible = Visible::new(cache, Timestamp::now(), memory);
         let view = View { visible, caller, advisers, runtime, deadline: Instant::now() + TIMEOUT };
         let report = work(&view);
         view.memory.check().and(report)

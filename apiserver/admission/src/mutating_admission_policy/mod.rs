@@ -67,7 +67,8 @@ async fn invoke(
         let objection = Objection { policy: policy.name.clone(), binding: Some(binding.name.clone()), message };
         (objection, Reason::Invalid)
     };
-    for parameters in &invocation.parameters {
+    for parameter in &invocation.parameters {
+        let parameters = &parameter.value()?;
         let id = format!("{}/{}/{}/{}", policy.name, binding.name, meta::namespace(parameters), meta::name(parameters));
         if !attributes.rounds.wants(NAME, &id) {
             continue;

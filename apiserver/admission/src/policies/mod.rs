@@ -37,8 +37,8 @@ pub struct Invocation<R> {
     pub binding: Arc<Binding>,
     /// As which the object is shown.
     pub kind: Arc<Kind>,
-    /// The policy is evaluated once for each. Null stands for no parameter.
-    pub parameters: Vec<Value>,
+    /// The policy is evaluated once for each.
+    pub parameters: Vec<parameters::Parameter>,
 }
 
 /// The validations of a policy that a request fails, or why the policy cannot be evaluated.

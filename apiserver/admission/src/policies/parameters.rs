@@ -3,11 +3,11 @@
 use std::fmt;
 use std::sync::Arc;
 
-use keelson_objects::{meta, selector::label::Selector};
+use keelson_objects::{meta, selector::label::Selector, status::StatusError};
 use serde_json::Value;
 
 use crate::assumed;
-use crate::cache::converted;
+use crate::cache::{Entry, converted};
 use crate::cluster::Cluster;
 use crate::fields::Fields;
 use crate::pipeline::Attributes;
@@ -38,6 +38,16 @@ impl fmt::Display for ParameterKind {
     }
 }
 
+/// One object that a policy is evaluated with, or none. It is parsed only for its turn, since a selector may choose many large ones.
+pub struct Parameter(Option<Arc<Entry>>);
+
+impl Parameter {
+    /// Returns the object as expressions see it, or null.
+    pub fn value(&self) -> Result<Value, StatusError> {
+        self.0.as_ref().map_or(Ok(Value::Null), |entry| entry.value())
+    }
+}
+
 /// The parameters that a binding's `paramRef` chooses. A policy without any is asked once, with null.
 ///
 /// # Errors
@@ -46,8 +56,8 @@ pub async fn collect(
     attributes: &Attributes<'_>,
     kind: Option<&Arc<Kind>>,
     reference: &Value,
-) -> Result<Vec<Value>, String> {
-    let Some(kind) = kind.filter(|_| !reference.is_null()) else { return Ok(vec![Value::Null]) };
+) -> Result<Vec<Parameter>, String> {
+    let Some(kind) = kind.filter(|_| !reference.is_null()) else { return Ok(vec![Parameter(None)]) };
     let given = reference.text("namespace");
     let namespace = if !kind.namespaced() {
         ""
@@ -80,5 +90,5 @@ pub async fn collect(
         return Err("no params found for policy binding with `Deny` parameterNotFoundAction".to_owned());
     }
     converted::all(kind, &mut chosen).await.map_err(|error| error.to_string())?;
-    chosen.iter().map(|entry| entry.value().map_err(|error| error.to_string())).collect()
+    Ok(chosen.into_iter().map(|entry| Parameter(Some(entry))).collect())
 }

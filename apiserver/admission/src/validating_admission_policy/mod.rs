@@ -55,7 +55,8 @@ impl Plugin for ValidatingAdmissionPolicy {
                 Some((_, asked)) => asked,
                 None => Asked::new(attributes, &invocation.kind).await?,
             };
-            for parameters in &invocation.parameters {
+            for parameter in &invocation.parameters {
+                let parameters = &parameter.value()?;
                 let evaluation = asked.evaluate(parameters, |input| evaluate(policy, input)).await;
                 for finding in &evaluation.findings {
                     if let Some(error) = act(attributes, policy, binding, finding, &mut annotations) {

@@ -88,7 +88,7 @@ pub fn within(inquiry: &Inquiry, namespace: &str) -> Finding {
     }
     let leaving =
         terminating::leaving(inquiry, namespace, |kind| !matches!(&*kind.group_resource(), "pods" | "events"), "");
-    problems.extend(leaving.iter().flat_map(|object| affecting(inquiry, object)));
+    problems.extend(Any::each(leaving).flat_map(|object| affecting(inquiry, &object)));
     let calls = webhooks::observed(inquiry, |call| namespace.is_empty() || call.namespace == namespace);
     for mut problem in calls.into_iter().chain(changes::conflicts(inquiry, None)) {
         problem.affected.insert(problem.object.clone());

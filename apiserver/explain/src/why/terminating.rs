@@ -1,5 +1,7 @@
 //! An object that was deleted and is still there: its finalizers, who should remove them, and what they wait for.
 
+use std::sync::Arc;
+
 use keelson_objects::storage::{CLAIM_PROTECTION, VOLUME_PROTECTION, directories, snapshots};
 
 use super::prelude::*;
@@ -36,7 +38,7 @@ pub fn object(inquiry: &Inquiry, object: &Meta) -> Option<Finding> {
 }
 
 fn held_by(inquiry: &Inquiry, object: &Meta, finalizer: &str, overdue: i64) -> Vec<Problem> {
-    let mut behind = match finalizer {
+    let behind = match finalizer {
         CLAIM_PROTECTION => {
             let in_use = |pod: Pod| match pod.is_leaving() {
                 true => inquiry.follow(&pod).problems,
@@ -69,20 +71,23 @@ fn held_by(inquiry: &Inquiry, object: &Meta, finalizer: &str, overdue: i64) -> V
             return vec![cause.of(object).shared(finalizer).advisory(overdue < PROMPT)];
         }
     };
-    behind.retain(|other| other.uid != object.uid);
-    if behind.is_empty() && overdue >= LATE {
+    let mut behind = Any::each(behind).filter(|other| other.uid != object.uid).peekable();
+    if behind.peek().is_none() && overdue >= LATE {
         return vec![OwnFinalizer(finalizer.into()).of(object)];
     }
     inquiry.follow_all(behind)
 }
 
 /// Returns the objects that are being deleted, of the chosen kinds and with `text` in them, as far as the caller may list them.
-pub fn leaving(inquiry: &Inquiry, namespace: &str, is_chosen: impl Fn(&Kind) -> bool, text: &str) -> Vec<Any> {
+///
+/// They are returned as the cache's entries, since a namespace may have hundreds of megabytes of them.
+pub fn leaving(inquiry: &Inquiry, namespace: &str, is_chosen: impl Fn(&Kind) -> bool, text: &str) -> Vec<Arc<Entry>> {
     let mut found = Vec::new();
     for kind in inquiry.kinds().iter().filter(|kind| (kind.namespaced() || namespace.is_empty()) && is_chosen(kind)) {
         let is_wanted = |entry: &Entry| mentions(entry, r#""deletionTimestamp""#) && mentions(entry, text);
-        let objects = Any::each(inquiry.search((&kind.group, &kind.resource), namespace, is_wanted));
-        found.extend(inquiry.memory.keep(objects.filter(|object| object.is_leaving()).take(MAX_DEPENDENTS)));
+        let candidates = inquiry.search((&kind.group, &kind.resource), namespace, is_wanted);
+        let is_leaving = |entry: &Arc<Entry>| Any::parse(entry.to_json()).is_some_and(|object| object.is_leaving());
+        found.extend(candidates.into_iter().filter(is_leaving).take(MAX_DEPENDENTS));
     }
     found
 }
@@ -97,5 +102,5 @@ fn namespace(inquiry: &Inquiry, namespace: &Namespace) -> Vec<Problem> {
     ];
     let foreign = namespace.spec.finalizers.iter().filter(|it| *it != "kubernetes").cloned().map(NamespaceFinalizer);
     let own = recorded.into_iter().flatten().chain(foreign).map(|cause| cause.of(namespace));
-    inquiry.follow_all(content).into_iter().chain(own).collect()
+    inquiry.follow_all(Any::each(content)).into_iter().chain(own).collect()
 }
