@@ -48,8 +48,13 @@ impl Patch<'_> {
             _ => return Err(StatusError::unsupported_media_type(PATCH_TYPES)),
         };
         let limits = Limits { depth: DEPTH_LIMIT, bytes: BODY_LIMIT, ..Limits::default() };
-        let parsed = schema::parse_json(&request.body.bytes, &limits)
+        let mut parsed = schema::parse_json(&request.body.bytes, &limits)
             .map_err(|error| StatusError::bad_request(format!("error decoding patch: {error}")))?;
+        if let (Type::Strategic, Some(members)) = (&of, parsed.value.as_object_mut()) {
+            // Upstream's smpPatcher converts the merged object by its Go type, so what these two say has no effect. Clients rely on
+            // that: Ansible's k8s_scale patches a Scale with the kind of its Deployment.
+            members.retain(|name, value| !(matches!(name.as_str(), "kind" | "apiVersion") && value.is_string()));
+        }
         let warnings = match of {
             Type::Json => {
                 let all = parsed.duplicates.into_iter().chain(unknown_members(&parsed.value));
