@@ -34,17 +34,34 @@ pub fn kind() -> Kind {
         .strategy(SliceStrategy)
 }
 
+/// Gives each taint without `timeAdded` the time that the same taint has in `old`, or else `now`.
+///
+/// The list of devices is atomic, so each apply sends its taints without the time. `tolerationSeconds` must not start anew then.
+fn date_taints(slice: &mut Value, old: &Value, now: &str) {
+    let old_devices = old.sub("spec").items("devices");
+    for device in slice.object("spec").items_mut("devices") {
+        if device.items("taints").is_empty() {
+            continue;
+        }
+        let old_device = old_devices.iter().find(|old| old.text("name") == device.text("name"));
+        let old_taints = old_device.map(|old| old.items("taints")).unwrap_or_default();
+        for taint in device.items_mut("taints") {
+            let is_same = |old: &&Value| ["key", "value", "effect"].iter().all(|it| old.text(it) == taint.text(it));
+            let since = old_taints.iter().find(is_same).and_then(|old| old.sub("timeAdded").as_str());
+            taint.put_if_absent("timeAdded", since.unwrap_or(now));
+        }
+    }
+}
+
 struct SliceStrategy;
 
 impl Strategy for SliceStrategy {
     fn prepare_for_create(&self, context: &Context<'_>, slice: &mut Value) {
-        for device in slice.object("spec").items_mut("devices") {
-            device.items_mut("taints").iter_mut().for_each(|taint| taint.put_if_absent("timeAdded", context.now));
-        }
+        date_taints(slice, &Value::Null, context.now);
     }
 
-    fn prepare_for_update(&self, context: &Context<'_>, slice: &mut Value, _old: &Value) {
-        self.prepare_for_create(context, slice);
+    fn prepare_for_update(&self, context: &Context<'_>, slice: &mut Value, old: &Value) {
+        date_taints(slice, old, context.now);
     }
 
     fn validate(&self, _context: &Context<'_>, slice: &Value) -> Vec<FieldError> {

@@ -46,10 +46,8 @@ impl Strategy for StatefulSetStrategy {
         let strategy = spec.object("updateStrategy");
         if strategy.text("type").is_empty() {
             strategy.put("type", "RollingUpdate");
-            strategy.put_if_absent("rollingUpdate", json!({}));
-        }
-        if strategy.text("type") == "RollingUpdate" && strategy.present("rollingUpdate") {
-            strategy.object("rollingUpdate").put_if_absent("partition", 0);
+            // The schema's defaults are set before these, so they reach only a struct that the client has sent.
+            strategy.put_if_absent("rollingUpdate", json!({ "partition": 0, "maxUnavailable": 1 }));
         }
         for claim in spec.items_mut("volumeClaimTemplates") {
             claims::default_template(claim);
@@ -227,7 +225,10 @@ mod tests {
     fn a_set_rolls_in_order_by_default() {
         let set = good();
         let spec = set.sub("spec");
-        assert_eq!(spec.sub("updateStrategy"), &json!({"type": "RollingUpdate", "rollingUpdate": {"partition": 0}}));
+        assert_eq!(
+            spec.sub("updateStrategy"),
+            &json!({"type": "RollingUpdate", "rollingUpdate": {"partition": 0, "maxUnavailable": 1}})
+        );
         assert_eq!((spec.text("podManagementPolicy"), spec.int("replicas")), ("OrderedReady", Some(1)));
         let claim = &spec.items("volumeClaimTemplates")[0];
         assert_eq!((claim.text("kind"), claim.sub("status").text("phase")), ("PersistentVolumeClaim", "Pending"));

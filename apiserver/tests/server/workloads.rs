@@ -24,7 +24,10 @@ async fn workloads_are_completed_and_validated() {
         "template": template(&labels, &Value::Null)}});
     let made = client.create(&path, set).await;
     assert_eq!(made["spec"]["podManagementPolicy"], "OrderedReady");
-    assert_eq!(made["spec"]["updateStrategy"], json!({"type": "RollingUpdate", "rollingUpdate": {"partition": 0}}));
+    assert_eq!(
+        made["spec"]["updateStrategy"],
+        json!({"type": "RollingUpdate", "rollingUpdate": {"partition": 0, "maxUnavailable": 1}})
+    );
     assert_eq!((&made["spec"]["replicas"], &made["metadata"]["generation"]), (&json!(1), &json!(1)));
     let (code, scaled) =
         client.json(Method::PATCH, &format!("{path}/db/scale"), json!({"spec": {"replicas": 3}})).await;
