@@ -15,9 +15,13 @@ pub(super) fn memory_bytes(root: &Path) -> Option<u64> {
             [_, "memory", group] => ("sys/fs/cgroup/memory", "memory.limit_in_bytes", group),
             _ => continue,
         };
+        // In a container, the mount may begin at an ancestor of the group, whose path then has to be left out.
+        let names = Vec::from_iter(group.split('/').filter(|name| !name.is_empty()));
+        let top = root.join(hierarchy);
+        let own = (0..=names.len()).map(|hidden| top.join(names[hidden..].join("/"))).find(|path| path.is_dir());
         // The limit of each ancestor applies too. A group without a limit says `max`.
-        for group in Path::new(group.trim_start_matches('/')).ancestors() {
-            limits.extend(read(&root.join(hierarchy).join(group).join(file)).trim().parse::<u64>());
+        for directory in own.iter().flat_map(|own| own.ancestors()).take_while(|above| above.starts_with(&top)) {
+            limits.extend(read(&directory.join(file)).trim().parse::<u64>());
         }
     }
     limits.into_iter().min()
@@ -39,6 +43,8 @@ mod tests {
             ("sys/fs/cgroup/memory/box/a/memory.limit_in_bytes", "9223372036854771712\n", 4 << 30),
             ("sys/fs/cgroup/memory/other/memory.limit_in_bytes", "1\n", 4 << 30),
             ("sys/fs/cgroup/memory/memory.limit_in_bytes", "1073741824\n", 1 << 30),
+            ("proc/self/cgroup", "4:memory:/above/the/mount/box/a\n", 1 << 30),
+            ("sys/fs/cgroup/memory/box/memory.limit_in_bytes", "536870912\n", 1 << 29),
         ];
         for (file, text, expected) in steps {
             let path = root.path().join(file);
