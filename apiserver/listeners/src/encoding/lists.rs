@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use apiserver_core::turns::Turns;
 use bytes::Bytes;
-use futures::{StreamExt as _, stream};
+use futures::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use http::response::Builder;
 use keelson_objects::{protobuf, status::StatusError, time};
 use serde_json::Value;
@@ -26,8 +26,8 @@ const IN_PLACE_BYTES: usize = 64 << 10;
 const STEP_BYTES: usize = 256 << 10;
 /// The response begins once it has so many bytes. A shorter one goes out in one piece.
 const FIRST_CHUNK_BYTES: usize = 256 << 10;
-/// The same for protobuf, which begins with its length. What exceeds this is encoded twice, first only to measure it.
-const FIRST_PROTOBUF_CHUNK_BYTES: usize = 4 << 20;
+/// Protobuf begins with its length, so a longer list is encoded twice, first only to measure it.
+const MAX_WHOLE_PROTOBUF_BYTES: usize = 4 << 20;
 
 /// The steps that run at once. Each holds one parsed object.
 static TURNS: Turns = Turns::new(4);
@@ -57,28 +57,31 @@ pub(super) async fn respond(
 ) -> Result<Response, StatusError> {
     let is_protobuf = form.accepted.encoding == Encoding::Protobuf;
     let is_small = listing.json_length() <= IN_PLACE_BYTES;
-    let mut cursor = Cursor::new(listing, form, user.clone());
+    let start = Cursor::new(listing, form, user.clone());
+    let mut cursor = start.clone();
     let mut first = if is_small { cursor.convert()? } else { Vec::new() };
-    while !cursor.is_done() && first.len() < if is_protobuf { FIRST_PROTOBUF_CHUNK_BYTES } else { FIRST_CHUNK_BYTES } {
+    while !cursor.is_done() && first.len() < if is_protobuf { MAX_WHOLE_PROTOBUF_BYTES } else { FIRST_CHUNK_BYTES } {
         first.append(&mut cursor.step().await?);
     }
-    let (mut measuring, mut items_length) = (cursor.clone(), first.len());
-    while is_protobuf && !measuring.is_done() {
-        items_length += measuring.step().await?.len();
+    if is_protobuf && !cursor.is_done() {
+        // The measuring is a part of the body, since the request's timeout must not end a list that makes progress.
+        let mut items_length = first.len();
+        let measured = async move {
+            while !cursor.is_done() {
+                items_length += cursor.step().await?.len();
+            }
+            let (head, tail) = start.list.envelope(items_length)?;
+            Ok::<_, StatusError>(start.into_chunks(head, tail))
+        };
+        return Ok(respond::send_chunks(builder, stream::once(measured).try_flatten(), None, form));
     }
-    let (mut head, tail) = cursor.list.envelope(items_length)?;
-    let length = is_protobuf.then_some(head.len() + items_length + tail.len());
+    let (mut head, tail) = cursor.list.envelope(first.len())?;
     head.append(&mut first);
-    if cursor.is_done() {
-        head.extend_from_slice(&tail);
-        return Ok(respond::send(builder, head.into(), form));
+    if !cursor.is_done() {
+        return Ok(respond::send_chunks(builder, cursor.into_chunks(head, tail), None, form));
     }
-    let rest = stream::try_unfold(cursor, async |mut cursor| match cursor.is_done() {
-        true => Ok(None),
-        false => Ok(Some((Bytes::from(cursor.step().await?), cursor))),
-    });
-    let chunks = stream::iter([Ok(head.into())]).chain(rest).chain(stream::iter([Ok(tail)]));
-    Ok(respond::send_chunks(builder, chunks, length, form))
+    head.extend_from_slice(&tail);
+    Ok(respond::send(builder, head.into(), form))
 }
 
 impl Cursor {
@@ -90,6 +93,15 @@ impl Cursor {
 
     fn is_done(&self) -> bool {
         self.next == self.list.listing.entries.len()
+    }
+
+    /// Returns the remaining items between `head` and `tail`. Each step begins when the client has taken the last.
+    fn into_chunks(self, head: Vec<u8>, tail: Bytes) -> impl Stream<Item = Result<Bytes, StatusError>> {
+        let items = stream::try_unfold(self, async |mut cursor| match cursor.is_done() {
+            true => Ok(None),
+            false => Ok(Some((Bytes::from(cursor.step().await?), cursor))),
+        });
+        stream::iter([Ok(head.into())]).chain(items).chain(stream::iter([Ok(tail)]))
     }
 
     /// Waits for the tenant's turn, and converts the next objects on another thread.
@@ -186,7 +198,6 @@ impl List {
 
 #[cfg(test)]
 mod tests {
-    use futures::TryStreamExt as _;
     use serde_json::json;
 
     use super::super::accept::Accepted;
@@ -237,7 +248,7 @@ mod tests {
         for encoding in [(Encoding::Json, true), (Encoding::Protobuf, false)] {
             let chunks: Vec<Bytes> =
                 body(listing(40, 300_000), encoding, View::Plain).await.try_collect().await.unwrap();
-            assert!(chunks[0].len() < 5 << 20 && chunks[1..].iter().all(|chunk| chunk.len() < 1 << 20));
+            assert!(chunks.iter().all(|chunk| chunk.len() < 1 << 20));
         }
     }
 }
