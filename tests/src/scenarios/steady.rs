@@ -308,9 +308,8 @@ fn at_rest(world: &mut World) -> Result<()> {
     Ok(())
 }
 
-/// The control plane, containerd, the agent, the proxy and ten pods that serve requests, all in one cgroup with a memory limit.
-fn small_node(world: &mut World) -> Result<()> {
-    let limit = number_from("SMALL_NODE_MB", 256)? << 20;
+/// Starts the cluster again, with all its processes and pods in one cgroup of `limit` bytes.
+pub fn restart_under_cap(world: &World, limit: u64) -> Result<MemoryCap> {
     let slot = world.cluster.slot()?;
     world.cluster.keelson("down", &["--grace-period=0".to_owned()])?;
     let cap = MemoryCap::of_cluster(slot, limit)?;
@@ -322,7 +321,13 @@ fn small_node(world: &mut World) -> Result<()> {
     let [procs, keelson, root] = words.map(|path| path.display().to_string());
     let up = run("sh", &["-c", r#"echo $$ >"$0" && exec "$1" up --root "$2""#, &procs, &keelson, &root], None)?;
     assert!(up.succeeded(), "{}{}", up.stdout, up.stderr);
+    Ok(cap)
+}
 
+/// The control plane, containerd, the agent, the proxy and ten pods that serve requests, all in one cgroup with a memory limit.
+fn small_node(world: &mut World) -> Result<()> {
+    let limit = number_from("SMALL_NODE_MB", 256)? << 20;
+    let cap = restart_under_cap(world, limit)?;
     let (kubectl, before) = (world.namespace("small")?, world.cluster.pids()?);
     deploy(world, &kubectl, "web", 10)?;
     let pods = kubectl.get("pods")?;
