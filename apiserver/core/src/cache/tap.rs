@@ -14,7 +14,8 @@ use tokio::sync::Notify;
 use super::{Cache, feed};
 use crate::storage::{Error, Store};
 
-const QUEUE_BYTES: usize = 16 << 20;
+/// The reader holds one batch while the next one fills, so twice this may be in memory.
+const QUEUE_BYTES: usize = 8 << 20;
 /// What an event takes in memory beside its key and value.
 const EVENT_BYTES: usize = 256;
 /// A replay that is silent for this long asks the store how far it is.
