@@ -79,7 +79,7 @@ async fn a_full_server_rejects_creates_starts_again_and_takes_deletes() {
     let mut cluster = small_server().await;
     let mut client = cluster.rest(ADMIN).await;
     let template = |number: usize| {
-        let container = json!({ "name": "c", "image": "i", "args": ["x".repeat(500_000)] });
+        let container = json!({ "name": "c", "image": "i", "args": ["x".repeat(200_000)] });
         json!({ "metadata": { "name": format!("t{number}") }, "template": { "spec": { "containers": [container] } } })
     };
     let mut accepted = 0;

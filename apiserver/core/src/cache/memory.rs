@@ -150,14 +150,18 @@ pub(super) struct Footprint {
 
 impl Footprint {
     pub fn of(kind: &Kind) -> Footprint {
+        // The numbers are rounded from how the components' resident memory grows with 600 objects of a kind.
         let percent_of_json = match (&*kind.group, &*kind.resource) {
             // A component holds such an object only while it uses that very one.
-            _ if kind.form.is_some() => 0,
+            (group, _) if kind.form.is_some() && group != "gateway.networking.k8s.io" => 0,
             ("", "secrets" | "configmaps" | "events") | ("events.k8s.io", _) => 0,
             // This server holds the schemas that are in use, without their descriptions, and the compressed OpenAPI documents.
             ("apiextensions.k8s.io", _) => 50,
-            // The controllers, the scheduler and the node's processes hold most other kinds in parsed form.
-            _ => 200,
+            ("", "pods") => 350,
+            // The controllers, the proxy, the gateway and the agent each hold these.
+            ("", "services" | "endpoints") | ("discovery.k8s.io", _) => 1000,
+            // The controllers hold most other kinds in parsed form.
+            _ => 450,
         };
         Footprint { percent_of_json }
     }
