@@ -9,7 +9,7 @@ mod write;
 
 use std::time::{Duration, Instant};
 
-use futures::future::{BoxFuture, join3, select_all};
+use futures::future::{BoxFuture, OptionFuture, join3, select_all};
 use keelson_objects::status::StatusError;
 use serde_json::Value;
 
@@ -69,11 +69,12 @@ impl Duty {
         let is_meant = |entry: &Entry| self.only.is_none_or(|(field, value)| entry.field(&kind, field) == Some(value));
         loop {
             changes.iter_mut().for_each(|changes| changes.mark_unchanged());
-            let other_authorities = certificates::bundle::changed(cluster, certificates::bundle::agreed);
             let (since, mut pause) = (Instant::now(), POLL_EVERY);
             let meant: Vec<_> =
                 cluster.cache().snapshot(&kind).iter().filter(|entry| is_meant(entry)).cloned().collect();
-            let is_idle = meant.is_empty();
+            // Reading the authorities is costly, and most rounds have no object that names them.
+            let other_authorities = (self.has_authorities && !meant.is_empty())
+                .then(|| certificates::bundle::changed(cluster, certificates::bundle::agreed));
             for entry in meant {
                 let about = Request::own(Verb::Update, &kind, entry.namespace(), entry.name());
                 let tended = async { (self.tend)(cluster, options, about, entry.value()?).await };
@@ -88,7 +89,7 @@ impl Duty {
             let changed = select_all(changes.iter_mut().map(|changes| Box::pin(changes.changed())));
             tokio::select! {
                 _ = tokio::time::timeout(pause, changed) => {}
-                () = other_authorities, if self.has_authorities && !is_idle => {}
+                Some(()) = OptionFuture::from(other_authorities) => {}
             }
         }
     }
