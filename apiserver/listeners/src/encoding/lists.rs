@@ -13,7 +13,7 @@ use keelson_objects::{protobuf, status::StatusError, time};
 use serde_json::Value;
 
 use super::accept::{Encoding, View};
-use super::respond::{self, Form};
+use super::form::{Form, send, send_chunks};
 use super::{encode, views, yaml};
 use crate::cache::Listing;
 use crate::messages::message::Response;
@@ -73,15 +73,15 @@ pub(super) async fn respond(
             let (head, tail) = start.list.envelope(items_length)?;
             Ok::<_, StatusError>(start.into_chunks(head, tail))
         };
-        return Ok(respond::send_chunks(builder, stream::once(measured).try_flatten(), None, form));
+        return Ok(send_chunks(builder, stream::once(measured).try_flatten(), None, form));
     }
     let (mut head, tail) = cursor.list.envelope(first.len())?;
     head.append(&mut first);
     if !cursor.is_done() {
-        return Ok(respond::send_chunks(builder, cursor.into_chunks(head, tail), None, form));
+        return Ok(send_chunks(builder, cursor.into_chunks(head, tail), None, form));
     }
     head.extend_from_slice(&tail);
-    Ok(respond::send(builder, head.into(), form))
+    Ok(send(builder, head.into(), form))
 }
 
 impl Cursor {

@@ -2,6 +2,7 @@
 
 pub(crate) mod accept;
 pub(crate) mod encode;
+pub(crate) mod form;
 mod lists;
 pub(crate) mod respond;
 pub(crate) mod views;

@@ -3,48 +3,25 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::{Stream, StreamExt as _, TryStreamExt as _, stream};
+use futures::{StreamExt as _, stream};
 use http::{HeaderValue, StatusCode, header, response::Builder};
 use hyper::body::Incoming;
 use keelson_objects::status::StatusError;
 
-use super::accept::{Accepted, Encoding, View};
+use super::accept::{Encoding, View};
+use super::form::{Form, send, send_chunks};
 use super::{encode, lists, views, watching};
 use crate::cache::Listing;
-use crate::messages::message::{Body, Build, Head, Response};
+use crate::messages::message::{Build, Head, Response};
 use crate::messages::{body, message, warnings};
 use crate::pipeline::{Content, Reply};
-use crate::registry::{IncludeObject, Kind};
+use crate::registry::Kind;
 use crate::user::User;
 
-/// Upstream compresses responses from this size on.
-const GZIP_FROM: usize = 128 * 1024;
 /// Lists up to this size go out in one piece.
 const ONE_PIECE: usize = 256 * 1024;
 /// An object from this size on is not copied to end it with a line break.
 const SHARED_FROM: usize = 32 * 1024;
-
-/// What the client asked of the response's form.
-#[derive(Clone, Copy)]
-pub(crate) struct Form {
-    pub accepted: Accepted,
-    pub include: IncludeObject,
-    pub pretty: bool,
-    pub gzip: bool,
-    /// The time from which the table of a list measures ages, in seconds since the epoch, if that is not the present.
-    pub now: Option<i64>,
-}
-
-impl Form {
-    /// JSON as it is.
-    pub const PLAIN: Form = Form {
-        accepted: Accepted { encoding: Encoding::Json, view: View::Plain },
-        include: IncludeObject::Metadata,
-        pretty: false,
-        gzip: false,
-        now: None,
-    };
-}
 
 /// `user`, `request` and the rest of its body are of the client that the response is for.
 pub(crate) async fn respond(
@@ -121,28 +98,6 @@ fn object(kind: &Kind, json: &Bytes, form: Form) -> Result<Bytes, StatusError> {
     }
     let shown = views::of_object(kind, json, form.accepted.view, form.include, true)?;
     encode::value_document(&shown, form.accepted.encoding, form.pretty)
-}
-
-pub(super) fn send(builder: Builder, bytes: Bytes, form: Form) -> Response {
-    if !form.gzip || bytes.len() < GZIP_FROM {
-        return builder.content_type(form.accepted.encoding.media_type()).bytes(bytes);
-    }
-    send_chunks(builder, stream::iter([Ok(bytes)]), None, form)
-}
-
-/// Sends a body as it is made. An error breaks the response off, so that no client takes a part for the whole.
-pub(super) fn send_chunks(
-    builder: Builder,
-    chunks: impl Stream<Item = Result<Bytes, StatusError>> + 'static,
-    length: Option<usize>,
-    form: Form,
-) -> Response {
-    let builder = builder.content_type(form.accepted.encoding.media_type());
-    if form.gzip && length.is_none_or(|length| length >= GZIP_FROM) {
-        let builder = builder.header(header::CONTENT_ENCODING, "gzip").header(header::VARY, "Accept-Encoding");
-        return builder.streaming(body::gzip(chunks));
-    }
-    builder.finish(Body::Chunks(chunks.err_into().boxed_local(), length.map(|length| length as u64)))
 }
 
 fn plain_list(builder: Builder, listing: Listing, form: Form) -> Response {

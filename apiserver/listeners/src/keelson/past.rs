@@ -15,7 +15,7 @@ use super::history;
 use crate::cache::Listing;
 use crate::caller::{Caller, PREFIX};
 use crate::encoding::accept::{Encoding, View};
-use crate::encoding::respond::Form;
+use crate::encoding::form::Form;
 use crate::encoding::{encode, respond, views};
 use crate::flow_control::Held;
 use crate::gate::Gate;

@@ -12,7 +12,7 @@ use super::aggregated;
 use crate::aggregation::{Remote, Remotes};
 use crate::authentication::User;
 use crate::credentials;
-use crate::encoding::respond::Form;
+use crate::encoding::form::Form;
 use crate::encoding::{accept, respond, views};
 use crate::gate::{Gate, Load, Passage};
 use crate::keelson;
