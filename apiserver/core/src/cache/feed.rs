@@ -31,6 +31,8 @@ const ROOT_END: &str = "/registry0";
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
 /// How often the store is asked for a progress notification, so that bookmarks and consistent reads advance while it is idle.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+/// The list of a large store logs its progress after each so many bytes.
+const REPORTED_BYTES: usize = 256 << 20;
 const MAX_MESSAGE_BYTES: usize = 256 << 20;
 
 /// Why a watch ended.
@@ -78,9 +80,15 @@ async fn feed(cache: &Arc<Cache>, store: &Store, check: &HealthCheck, ready: &mu
 async fn fill(cache: &Cache, store: &Store) -> Result<(), Error> {
     let kinds = cache.kinds.load_full();
     let mut snapshots = vec![Snapshot::default(); kinds.all().len()];
+    let (mut bytes, mut reported) = (0, 0);
     let revision = store
         .pages_with_prefix(ROOT, 0)
         .for_each(|pair| {
+            bytes += pair.value.len();
+            if bytes - reported >= REPORTED_BYTES {
+                reported = bytes;
+                tracing::info!(read_mib = bytes >> 20, "filling the watch cache");
+            }
             let Ok(key) = std::str::from_utf8(&pair.key) else { return };
             let (found, key) = kinds.find(key);
             for index in found {
