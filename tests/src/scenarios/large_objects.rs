@@ -53,7 +53,9 @@ fn large_objects(world: &mut World) -> Result<()> {
     for process in [STORE, "apiserver", "controllers"] {
         world.cluster.keelson("restart", &[process.to_owned()])?;
     }
-    let secrets = eventually_within(TIMEOUT, "the Secrets are listed", || kubectl.run("get secrets --no-headers"))?;
+    let secrets = eventually_within(TIMEOUT, "the Secrets are listed", || {
+        kubectl.run("get secrets --field-selector=type=helm.sh/release.v1 --no-headers")
+    })?;
     assert_eq!(secrets.lines().count(), 300);
     report(world, "restarted")?;
     let processes = world.cluster.pids()?;
