@@ -254,26 +254,27 @@ async fn a_tenant_that_does_not_read_is_given_no_more_and_watches_of_large_objec
         }
     }
 
-    // Each of these lists is a copy of 10 MB that only its client gets.
-    let protobuf = [("accept", "application/vnd.kubernetes.protobuf")];
+    // Each of these lists has 10 MB, of which the server holds one chunk of 900 kB while its client does not read.
+    let indented = format!("{MAPS}?pretty=true");
     let mut unread = Vec::new();
     loop {
-        let response = cluster.rest(NOBODY).await.open(Method::GET, MAPS, &protobuf, "").await;
+        let response = cluster.rest(NOBODY).await.open(Method::GET, &indented, &[], "").await;
         if response.status() == StatusCode::TOO_MANY_REQUESTS {
             break;
         }
         unread.push(response);
-        assert!(unread.len() < 20, "the server holds {} copies", unread.len());
+        assert!(unread.len() < 200, "the server holds {} chunks", unread.len());
     }
-    assert_eq!(admin.send(Method::GET, MAPS, &protobuf, "").await.0, StatusCode::OK);
-    for response in unread {
-        assert!(response.into_body().collect().await.expect("the whole list").to_bytes().len() > 10_000_000);
-    }
-    let mut nobody = cluster.rest(NOBODY).await;
+    assert!(unread.len() > 50, "{} lists took all of the tenant's 64 MiB", unread.len());
+    assert_eq!(admin.send(Method::GET, &indented, &[], "").await.0, StatusCode::OK);
+    unread.truncate(1);
     eventually("it is served again", async || {
-        (nobody.send(Method::GET, MAPS, &protobuf, "").await.0 == 200).then_some(())
+        let response = cluster.rest(NOBODY).await.open(Method::GET, &indented, &[], "").await;
+        (response.status() == 200 && response.into_body().collect().await.is_ok()).then_some(())
     })
     .await;
+    let first = unread.remove(0).into_body().collect().await.expect("the whole list");
+    assert!(first.to_bytes().len() > 10_000_000);
 }
 
 #[tokio::test(flavor = "multi_thread")]
