@@ -151,7 +151,7 @@ impl<K: Serialize + DeserializeOwned> Api<K> {
     /// than the limit: only an empty continue token ends a list.
     pub async fn list(&self, options: &ListOptions) -> Result<List<K>, Error> {
         if options.limit > 0 {
-            return self.list_page(list_options(options)).await;
+            return self.list_once(options).await;
         }
         let mut request = wire::Options { limit: PAGE_OBJECTS, ..list_options(options) };
         let mut list = self.list_page(request.clone()).await?;
@@ -164,6 +164,11 @@ impl<K: Serialize + DeserializeOwned> Api<K> {
             list.continue_token = page.continue_token;
         }
         Ok(list)
+    }
+
+    /// Sends one request with exactly these options. It is for APIs that are computed and have no pages, such as metrics.
+    pub async fn list_once(&self, options: &ListOptions) -> Result<List<K>, Error> {
+        self.list_page(list_options(options)).await
     }
 
     async fn list_page(&self, options: wire::Options) -> Result<List<K>, Error> {

@@ -52,7 +52,7 @@ impl Metric<'_> {
 
     pub async fn external(&self) -> Result<i64, String> {
         let resource = Resource::new("external.metrics.k8s.io", "v1beta1", &self.identifier.name);
-        match self.client.dynamic(&resource, self.namespace).list(&ListOptions::labels(self.selector()?)).await {
+        match self.client.dynamic(&resource, self.namespace).list_once(&ListOptions::labels(self.selector()?)).await {
             Ok(list) if list.items.is_empty() => Err("no metrics returned from external metrics API".to_owned()),
             Ok(list) => sum(&list.items),
             Err(error) => Err(format!("unable to fetch metrics from external metrics API: {error}")),
@@ -65,7 +65,7 @@ impl Metric<'_> {
         let mut why = format!("no custom metrics API ({CUSTOM}) registered");
         for version in ["v1beta2", "v1beta1"] {
             let resource = Resource::new(CUSTOM, version, &format!("{objects}/{}", self.identifier.name));
-            match self.client.dynamic(&resource, self.namespace).list(&options).await {
+            match self.client.dynamic(&resource, self.namespace).list_once(&options).await {
                 Ok(list) if list.items.is_empty() => {
                     return Err("no metrics returned from custom metrics API".to_owned());
                 }

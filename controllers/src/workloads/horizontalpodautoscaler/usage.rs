@@ -48,7 +48,7 @@ pub struct Measured<'a> {
 pub async fn read(client: &Client, namespace: &str, selector: &str, measured: Measured<'_>) -> Result<Samples, String> {
     let resource = Resource::new("metrics.k8s.io", "v1beta1", "pods");
     let options = ListOptions { label_selector: selector.to_owned(), ..Default::default() };
-    let list = client.resource::<PodMetrics>(&resource, namespace).list(&options).await;
+    let list = client.resource::<PodMetrics>(&resource, namespace).list_once(&options).await;
     let items = list.map_err(|error| format!("unable to fetch metrics from resource metrics API: {error}"))?.items;
     if items.is_empty() {
         return Err("no metrics returned from resource metrics API".to_owned());
