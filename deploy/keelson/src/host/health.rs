@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use keelson_cli::{Error, Result, retry};
+use keelson_cli::{Error, Result};
 use keelson_supervisor::cluster::Layout;
 use keelson_supervisor::plan::ProcessSpec;
 use keelson_supervisor::processes::health::probe;
 use keelson_supervisor::processes::{Child, Record};
 
+use super::deadline::Deadline;
 use super::logs;
 
 const READY_TIMEOUT: Duration = Duration::from_secs(120);
@@ -20,8 +21,14 @@ pub async fn wait(layout: &Layout, spec: &ProcessSpec, steady: Duration) -> Resu
         tokio::time::sleep(steady).await;
         if record.is_alive() { Ok(()) } else { Err("it has ended".to_owned()) }
     };
-    let waited = retry(READY_TIMEOUT, POLL, stays_ready).await;
-    waited.map_err(|why| failure(layout, spec, &format!("after {} s, {why}", READY_TIMEOUT.as_secs())))
+    let deadline = Deadline::after(layout, READY_TIMEOUT);
+    while let Err(why) = stays_ready().await {
+        if deadline.has_passed() {
+            return Err(failure(layout, spec, &format!("after {} s, {why}", deadline.seconds_waited())));
+        }
+        tokio::time::sleep(POLL).await;
+    }
+    Ok(())
 }
 
 /// Resolves when one of the processes, started as planned, has ended `times` times in a row.

@@ -1,12 +1,14 @@
 //! The members on this machine, among those of the whole store.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use keelson_cli::{Error, Result};
 use keelson_supervisor::cluster::{Cluster, Layout, Mark};
 use keelson_supervisor::store::membership::{announce, promote, update};
 use keelson_supervisor::store::{Access, Report, is_witness, records};
 use keelson_wire::etcdserverpb::Member;
+
+use crate::host::deadline::Deadline;
 
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -46,7 +48,7 @@ fn is_replaced(members: &[Member], name: &str, url: &str) -> bool {
 /// Returns when all members of this machine vote and can be reached by the others. What an earlier call left undone is taken up.
 pub async fn settle(layout: &Layout, cluster: &Cluster, limit: Duration) -> Result<()> {
     let access = Access::own(layout)?;
-    let started = Instant::now();
+    let deadline = Deadline::after(layout, limit);
     // Founders that nobody else reaches are as they should be.
     let first = if cluster.open_store { 0 } else { cluster.founding_members() };
     for index in first..cluster.members {
@@ -87,7 +89,7 @@ pub async fn settle(layout: &Layout, cluster: &Cluster, limit: Duration) -> Resu
                 Ok(Ok(_)) | Err(_) => Error::new(format!("the store's member {name} does not take part"))
                     .hint(format!("check {}", layout.log(&format!("raftstore-{name}")).display())),
             };
-            if started.elapsed() >= limit {
+            if deadline.has_passed() {
                 return Err(why);
             }
             tokio::time::sleep(PAUSE).await;

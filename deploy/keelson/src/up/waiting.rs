@@ -14,6 +14,8 @@ use keelson_supervisor::processes::{Record, supervisor};
 use keelson_supervisor::{machine, plan};
 use tokio::time::{sleep, timeout};
 
+use crate::host::deadline::Deadline;
+
 const SERVED_LIMIT: Duration = Duration::from_secs(60);
 const READY_LIMIT: Duration = Duration::from_secs(120);
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
@@ -65,8 +67,9 @@ pub async fn wait_until_served(layout: &Layout, client: &Client) -> Result<()> {
             sleep(POLL).await;
         }
     };
-    let served = timeout(SERVED_LIMIT, served).await;
-    served.map_err(|_| late(layout, "the API server does not respond", SERVED_LIMIT, &last))?
+    let deadline = Deadline::after(layout, SERVED_LIMIT);
+    let served = deadline.limit(served).await;
+    served.ok_or_else(|| late(layout, "the API server does not respond", deadline.seconds_waited(), &last))?
 }
 
 /// Waits until all nodes of this machine are Ready, by the word of the agents that run now: what an earlier agent reported
@@ -93,7 +96,7 @@ pub async fn wait_until_ready(layout: &Layout, cluster: &Cluster, client: &Clien
         }
     };
     let ready = timeout(READY_LIMIT, ready).await;
-    ready.map_err(|_| late(layout, "not Ready", READY_LIMIT, &waiting.join(", ")))
+    ready.map_err(|_| late(layout, "not Ready", READY_LIMIT.as_secs(), &waiting.join(", ")))
 }
 
 /// A cloud's controller manager is not waited for, because it may be installed through the API afterwards.
@@ -105,9 +108,8 @@ pub async fn mention_uninitialized(cluster: &Cluster, client: &Client) {
     }
 }
 
-fn late(layout: &Layout, what: &str, limit: Duration, details: &str) -> Error {
-    Error::new(format!("{what} after {} s: {details}", limit.as_secs()))
-        .hint(format!("check {}", layout.logs().display()))
+fn late(layout: &Layout, what: &str, seconds: u64, details: &str) -> Error {
+    Error::new(format!("{what} after {seconds} s: {details}")).hint(format!("check {}", layout.logs().display()))
 }
 
 fn lacks_only_a_network(node: &Node) -> bool {

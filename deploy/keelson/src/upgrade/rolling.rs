@@ -14,6 +14,8 @@ use keelson_supervisor::processes::{self, Record};
 use keelson_supervisor::store::{Access, records};
 use nix::sched::{CloneFlags, setns};
 
+use crate::host::deadline::Deadline;
+
 const LIMIT: Duration = Duration::from_secs(120);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(50);
@@ -46,7 +48,7 @@ pub async fn roll(layout: &Layout, cluster: &Cluster, outdated: &[ProcessSpec]) 
 }
 
 async fn replace(layout: &Layout, cluster: &Cluster, process: &ProcessSpec) -> Result<()> {
-    let started = Instant::now();
+    let deadline = Deadline::after(layout, LIMIT);
     if process.stage == Stage::Store {
         until_dispensable(layout, process).await?;
     }
@@ -56,7 +58,7 @@ async fn replace(layout: &Layout, cluster: &Cluster, process: &ProcessSpec) -> R
             return Ok(());
         };
         let is_hopeless = keeps_ending(layout, process) && Record::of_running(layout, &process.name).is_none();
-        if is_hopeless || started.elapsed() > LIMIT {
+        if is_hopeless || deadline.has_passed() {
             let log = layout.log(&process.name);
             return Err(Error::new(format!("the new {} does not come up: {why}", process.name)).hint(format!(
                 "check {}; `keelson upgrade` goes on, `keelson upgrade --back` returns",
