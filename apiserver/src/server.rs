@@ -31,7 +31,7 @@ use crate::{
     quota,
     reach::{PodNetwork, Reach},
     registry::Registry,
-    repair, roles,
+    repair, restored, roles,
     settings::{Settings, Trusted},
     storage::{self, Endpoints, Store, StoreTls},
 };
@@ -146,6 +146,10 @@ pub(crate) async fn serve(
         () = process.shutdown.begun() => return Ok(()),
     };
     definitions_check.set_ok();
+    tokio::select! {
+        () = restored::prepare(&cluster) => {}
+        () = process.shutdown.begun() => return Ok(()),
+    }
 
     let history = security
         .history

@@ -18,6 +18,7 @@ mod options;
 mod overuse;
 mod process;
 mod released;
+mod retired;
 mod run;
 pub mod server;
 mod sharing;

@@ -97,6 +97,10 @@ async fn watch_room(
         let disk =
             blocking_within("the disk of the volumes", AGAIN, move || Readings::of_disk(&folder)).await.flatten();
         if disk.is_ok_and(|disk| room::is_short(disk, thresholds)) {
+            // Retired copies go first, since a deleted claim is more likely to be missed.
+            if crate::retired::give_way(context).await.unwrap_or(false) {
+                continue;
+            }
             end_period(context, oldest).await;
         }
         tokio::time::sleep(AGAIN).await;

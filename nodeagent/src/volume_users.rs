@@ -1,15 +1,37 @@
-//! Finds the moment at which no pod has a local volume, for work that pods must not see: a move, a rollback or a conversion.
+//! Finds the moment at which no pod has a local volume, for work that pods must not see: a move, a rollback, a conversion or a repair.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
 use keelson_client::storage::claim_of;
+use keelson_process::BoxError;
 use nodeagent_host::untrusted::blocking;
 use nodeagent_pods::context::Context;
 use nodeagent_pods::dispatcher::Directory;
+use nodeagent_pods::state_file;
 use nodeagent_resources::spec;
-use nodeagent_resources::volumes::claimed;
 use nodeagent_resources::volumes::provision::Fence;
+use nodeagent_resources::volumes::{claimed, local_mounts, sub_paths};
+use nodeagent_runtime::ContainerFilter;
+
+/// The grace period for the containers of a volume that has shut down or is damaged. It is short, since they must not go on with it.
+const STOP_GRACE: Duration = Duration::from_secs(2);
+
+/// Stops the containers of the pods that have the volume, and releases their mounts of it. They restart by their pod's policy.
+pub async fn stop_users(context: &Context, volume: Arc<PersistentVolume>) -> Result<(), BoxError> {
+    let (runtime, directories) = (&context.runtime, context.directories());
+    for uid in blocking(move || directories.users(&volume)).await?? {
+        let directory = state_file::directory(&context.node.root_dir, &uid);
+        for container in
+            runtime.containers(&ContainerFilter { pod_uid: Some(uid), ..ContainerFilter::default() }).await?
+        {
+            runtime.stop_container(&container.id, STOP_GRACE).await?;
+        }
+        blocking(move || sub_paths::release(&directory).and_then(|()| local_mounts::release(&directory))).await??;
+    }
+    Ok(())
+}
 
 /// Returns a fence that keeps pods from the volume, if none has it now.
 pub async fn fence_if_unused(

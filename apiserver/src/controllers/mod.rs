@@ -5,4 +5,5 @@ pub(crate) mod bootstrap;
 pub(crate) mod credentials;
 pub(crate) mod custom;
 pub(crate) mod repair;
+pub(crate) mod restored;
 pub(crate) mod roles;

@@ -1,4 +1,4 @@
-//! `keelson volumes`: where each claim's data is, how much it is, and when it was last backed up.
+//! `keelson volumes`: where each claim's data is, how much it is, when it was last backed up, and which retired copies the nodes keep.
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
@@ -9,6 +9,8 @@ use keelson_objects::meta;
 use keelson_objects::storage::backups::{self, BACKUP, LAST_BACKUP, READ_BACK};
 use keelson_objects::storage::directories::NODE;
 use keelson_volume::moves::{self, Stage};
+use keelson_volume::retired::Retired;
+use keelson_volume::standby::Checks;
 use keelson_volume::{Summary, Volume};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -22,7 +24,7 @@ const NODE_TIMEOUT: Duration = Duration::from_secs(5);
 const PARALLEL_NODES: usize = 32;
 const UNKNOWN: &str = "-";
 
-/// Show the node, the use and the last backup of each PersistentVolumeClaim, in all namespaces unless one is named
+/// Show the node, the use and the last backup of each PersistentVolumeClaim, and the retired copies, in all namespaces unless one is named
 #[derive(Args)]
 #[group(id = "volumes")]
 pub struct Options {}
@@ -151,8 +153,63 @@ pub async fn used_bytes(remote: &Remote, node: &str) -> HashMap<String, u64> {
     in_time("ask a node", NODE_TIMEOUT, remote.get(&path)).await.unwrap_or_default()
 }
 
+#[derive(Serialize)]
+struct RetiredOn {
+    node: String,
+    #[serde(flatten)]
+    copy: Retired,
+}
+
+/// Returns the retired copies of all nodes that are up, and none to a user who may not ask nodes.
+async fn retired(remote: &Remote, namespace: &str) -> Vec<RetiredOn> {
+    let nodes: List = remote.get("/api/v1/nodes").await.unwrap_or_default();
+    let is_ready = |node: &&Value| {
+        let mut conditions = node["status"]["conditions"].as_array().into_iter().flatten();
+        conditions.any(|it| it["type"] == "Ready" && it["status"] == "True")
+    };
+    let list = async |node: &Value| {
+        let path = format!("/api/v1/nodes/{}/proxy/stats/retired-copies", meta::name(node));
+        let copies: Vec<Retired> = in_time("ask a node", NODE_TIMEOUT, remote.get(&path)).await.unwrap_or_default();
+        Vec::from_iter(copies.into_iter().map(|copy| RetiredOn { node: meta::name(node).to_owned(), copy }))
+    };
+    let mut all =
+        futures::stream::iter(nodes.items.iter().filter(is_ready)).map(&list).buffered(PARALLEL_NODES).concat().await;
+    all.retain(|it| namespace.is_empty() || it.copy.owner.as_ref().is_some_and(|owner| owner.namespace == namespace));
+    all
+}
+
+fn time_of(second: i64) -> String {
+    when::shown(&jiff::Timestamp::from_second(second).unwrap_or_default().to_string())
+}
+
+fn last_check(checks: Checks) -> String {
+    let damage = checks.damaged_at.map(|time| format!(", damage found {}", time_of(time))).unwrap_or_default();
+    checks.checked_at.map_or("never".to_owned(), time_of) + &damage
+}
+
+fn retired_table(retired: Vec<RetiredOn>) -> Vec<String> {
+    let row = |RetiredOn { node, copy }| {
+        let freed = match copy.freed_at() {
+            Some(time) => time_of(time),
+            None if copy.gives_way() => "by the next check".to_owned(),
+            None => "only by you".to_owned(),
+        };
+        let size = copy.bytes.map_or(UNKNOWN.to_owned(), output::size);
+        [copy.id.clone(), copy.title(), node, copy.kind.to_string(), size, time_of(copy.since), freed]
+    };
+    let heading = ["RETIRED COPY", "OF", "NODE", "KIND", "SIZE", "RETIRED", "FREED"];
+    let advice = "`keelson volume recover ID` makes a claim of one, and `keelson volume erase ID` frees it now.";
+    [String::new()]
+        .into_iter()
+        .chain(output::table(heading, retired.into_iter().map(row)))
+        .chain([advice.into()])
+        .collect()
+}
+
 pub async fn volumes(common: &remote::Options) -> Result<()> {
-    let claims = claims(&Remote::connect(common).await?, common.namespace.as_deref().unwrap_or_default()).await?;
+    let (remote, namespace) = (Remote::connect(common).await?, common.namespace.as_deref().unwrap_or_default());
+    let (claims, retired) = futures::join!(claims(&remote, namespace), retired(&remote, namespace));
+    let claims = claims?;
     let row = |claim: Claim| {
         let [node, used, last_backup] = claim.cells();
         let class = claim.storage_class.unwrap_or(UNKNOWN.to_owned());
@@ -160,6 +217,7 @@ pub async fn volumes(common: &remote::Options) -> Result<()> {
             .standby
             .as_ref()
             .map(|it| it.unprotected.as_ref().map_or("yes".to_owned(), |why| format!("no: {why}")));
+        let checked = claim.standby.as_ref().filter(|it| it.node.is_some()).map(|it| last_check(it.checks));
         let standby = claim.standby.map(|it| if it.node.is_some() { it.to_string() } else { "no node".to_owned() });
         [
             claim.namespace,
@@ -172,6 +230,7 @@ pub async fn volumes(common: &remote::Options) -> Result<()> {
             class,
             standby.unwrap_or(UNKNOWN.to_owned()),
             claim.read_back.as_deref().map_or(UNKNOWN.to_owned(), when::shown),
+            checked.unwrap_or(UNKNOWN.to_owned()),
             protected.unwrap_or(UNKNOWN.to_owned()),
         ]
     };
@@ -186,11 +245,15 @@ pub async fn volumes(common: &remote::Options) -> Result<()> {
         "CLASS",
         "STANDBY",
         "READ BACK",
+        "CHECKED",
         "PROTECTED",
     ];
     match common.output {
-        Format::Json => output::json(&json!({ "claims": claims })),
-        Format::Text => output::lines(output::table(heading, claims.into_iter().map(row))),
+        Format::Json => output::json(&json!({ "claims": claims, "retiredCopies": retired })),
+        Format::Text => {
+            output::lines(output::table(heading, claims.into_iter().map(row)))?;
+            if retired.is_empty() { Ok(()) } else { output::lines(retired_table(retired)) }
+        }
     }
 }
 

@@ -25,7 +25,7 @@ use crate::copiers::retry_mounts;
 
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 
-/// Sends the volumes that are to leave, settles those that have left or arrived, and removes old copies. Runs until the shutdown.
+/// Sends the volumes that are to leave, settles those that have left or arrived, and retires old copies. Runs until the shutdown.
 pub async fn run(mover: Arc<Mover>) {
     if mover.volumes.synced().await {
         tokio::join!(supervised!("volume-moves", follow(&mover)), supervised!("old-volume-copies", sweep(&mover)));
@@ -88,7 +88,7 @@ async fn settle(mover: &Mover, volume: &Arc<PersistentVolume>, state: &State) ->
     Ok(report.is_some())
 }
 
-/// Removes old and unfinished copies at the start, and after each change of a volume that moves or has moved.
+/// Retires old copies and removes unfinished ones at the start, and after each change of a volume that moves or has moved.
 async fn sweep(mover: &Mover) {
     let mut changes = mover.volumes.subscribe_to(|volume| state_of(volume).moves != State::default());
     loop {
@@ -96,7 +96,7 @@ async fn sweep(mover: &Mover) {
         let generation_of = move |name: &str| Some(state_of(&*volumes.get("", name)?).generation());
         let sweep = move || Transit::all(&pool)?.iter().try_for_each(|transit| transit.sweep(&generation_of));
         if let Err(error) = blocking(sweep).await.flatten() {
-            tracing::warn!(%error, "cannot remove an old copy of a volume");
+            tracing::warn!(%error, "cannot retire an old copy of a volume");
         }
         if changes.batch().await.is_none() {
             return;

@@ -106,7 +106,7 @@ impl Transfer {
         }
     }
 
-    /// Reports the stage of the standby's updates, for as long as the updates carry out this move. Fails if they keep failing.
+    /// Reports the stage of the standby's updates, and then of its check, for as long as the updates carry out this move. Fails if they keep failing.
     async fn follow_standby(&self) -> Result<(), String> {
         let (context, mut failing_since, mut next_report) = (&self.mover.context, None, Instant::now());
         loop {
@@ -115,7 +115,9 @@ impl Transfer {
             let is_handing_over = self.is_stopping() && *self.stage.borrow() == Stage::Ready;
             let stage = match (duty(&group, &context.node.name), group.first().and_then(|it| it.pair.as_ref())) {
                 (Some(Duty::PrepareHandover | Duty::HandOver), Some(pair)) => {
-                    context.provision.standbys.outgoing.lock().get(&pair.id).cloned()
+                    let standbys = &context.provision.standbys;
+                    let updates = standbys.outgoing.lock().get(&pair.id).cloned();
+                    if updates == Some(Stage::Ready) { standbys.checks.lock().get(&pair.id).cloned() } else { updates }
                 }
                 _ if is_handing_over => Some(Stage::Retrying("its pod's other volumes do not move with it".to_owned())),
                 _ => return Ok(()),

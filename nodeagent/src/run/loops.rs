@@ -176,6 +176,7 @@ impl Loops {
                 sized::run(sized),
                 supervised!("nfs-servers", sharing::serve(context, volumes, &self.nodes)),
                 supervised!("nfs-mounts", sharing::watch_mounts(context, &self.directory)),
+                supervised!("retired-copies", crate::retired::run(context, volumes, &self.budget.thresholds)),
                 supervised!("volume-use", overuse::run(context, volumes))
             )
         };

@@ -156,7 +156,7 @@ impl Task<'_> {
         let Context { provision, .. } = self.context;
         // Create the directory first, so that a move either sees the server or makes `ensure` fail.
         Volatile.create_directory(&self.context.servers().directory(self.name), 0o700)?;
-        provision.ensure(&self.context.client, &self.context.directories(), volume).await?;
+        provision.ensure_for_use(&self.context.client, &self.context.directories(), volume).await?;
         let runtime = &self.context.runtime;
         let (network, ip) = runtime.add_service_network().await?;
         let address = SocketAddr::new(ip, rand::random_range(PORTS));

@@ -21,7 +21,7 @@ use keelson_client::snapshots::VolumeSnapshotContent;
 use keelson_objects::storage::directories::NODE;
 use keelson_process::{Backoff, BoxError, supervised};
 use nodeagent_host::untrusted::{FILE_SYSTEM_TIMEOUT, blocking_within};
-use nodeagent_volumes::sized::Slot;
+use nodeagent_volumes::sized::Scratch;
 use plan::{Findings, Job};
 pub use shared::Shared;
 use tokio::time::{Instant, sleep};
@@ -114,11 +114,10 @@ async fn inspect(shared: &Shared, expects_pool: bool) -> Option<Findings> {
     let inspect = move || {
         mtimes.lock().refresh(&images);
         // What cannot be read here is reported when a volume is mounted.
-        let [shut_down, converted, trash, baselines, snapshots] =
-            [images.shut_down(), images.converted(), images.trash(), images.baselines(), images.snapshots()]
+        let [shut_down, converted, baselines, snapshots] =
+            [images.shut_down(), images.converted(), images.baselines(), images.snapshots()]
                 .map(Result::unwrap_or_default);
-        let findings =
-            Findings { shut_down, converted, trash, baselines, snapshots: Some(snapshots.into_iter().collect()) };
+        let findings = Findings { shut_down, converted, baselines, snapshots: Some(snapshots.into_iter().collect()) };
         (expects_pool || !matches!(images.pool.root(), Ok(None))).then_some(findings)
     };
     blocking_within("the sized volumes", FILE_SYSTEM_TIMEOUT, inspect)
@@ -137,10 +136,7 @@ async fn execute(shared: &Shared, job: &Job) -> Result<(), BoxError> {
         }
         Job::Operate(name) => volumes::operate(shared, &name).await,
         Job::DropConversion(name) => volumes::drop_conversion(shared, &name).await,
-        Job::EmptyTrash(name) => shared.on_disk(&name, |images, name| images.empty_trash(name)).await,
-        Job::DropBaseline(name) => {
-            shared.on_disk(&name, |images, name| images.remove(&Slot::Baseline(name.to_owned()))).await
-        }
+        Job::DropBaseline(name) => shared.on_disk(&name, |images, name| images.discard(Scratch::Baseline(name))).await,
         Job::Snapshot(names) => snapshots::provide(shared, &names).await,
         Job::CheckSnapshot(name) => snapshots::check(shared, &name).await,
         Job::DeleteSnapshot(name) => snapshots::delete(shared, &name).await,

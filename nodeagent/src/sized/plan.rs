@@ -26,8 +26,6 @@ pub enum Job {
     Operate(String),
     /// Removes the image of a conversion that was cancelled.
     DropConversion(String),
-    /// Erases the directory that a converted volume had.
-    EmptyTrash(String),
     /// Removes the baseline of a volume that has lost its standby, or has left the node.
     DropBaseline(String),
     Snapshot(Vec<String>),
@@ -45,7 +43,6 @@ impl Job {
             | Job::Grow(name, _)
             | Job::Operate(name)
             | Job::DropConversion(name) => vec![("volume", name)],
-            Job::EmptyTrash(name) => vec![("trash", name)],
             Job::DropBaseline(name) => vec![("baseline", name)],
             Job::Snapshot(names) => names.into_iter().map(|name| ("snapshot", name)).collect(),
             Job::CheckSnapshot(name) | Job::DeleteSnapshot(name) => vec![("snapshot", name)],
@@ -58,7 +55,6 @@ impl Job {
 pub struct Findings {
     pub shut_down: Vec<String>,
     pub converted: Vec<String>,
-    pub trash: Vec<String>,
     pub baselines: Vec<String>,
     /// The IDs of the snapshots that can be read, or `None` if the disk does not respond.
     pub snapshots: Option<HashSet<String>>,
@@ -70,7 +66,6 @@ pub fn jobs(
     findings: Findings,
 ) -> Vec<Job> {
     let mut jobs = Vec::from_iter(findings.shut_down.into_iter().map(Job::Recover));
-    jobs.extend(findings.trash.into_iter().map(Job::EmptyTrash));
     let has_standby = |name: &String| {
         volumes.iter().any(|volume| volume.metadata.name.as_ref() == Some(name) && state_of(volume).pair.is_some())
     };
@@ -113,7 +108,7 @@ pub fn is_to_be_copied(name: &str, volumes: &[Arc<PersistentVolume>], contents: 
 }
 
 /// Returns the ID of the data that goes with a deleted content. An administrator may have given several contents one handle.
-pub fn data_to_erase<'a>(deleted: &'a VolumeSnapshotContent, all: &[Arc<VolumeSnapshotContent>]) -> Option<&'a str> {
+pub fn data_to_retire<'a>(deleted: &'a VolumeSnapshotContent, all: &[Arc<VolumeSnapshotContent>]) -> Option<&'a str> {
     let is_shared = all.iter().any(|other| other.id() == deleted.id() && other.metadata.deletion_timestamp.is_none());
     deleted.id().filter(|_| deleted.spec.deletion_policy == "Delete" && !is_shared)
 }
@@ -210,7 +205,7 @@ mod tests {
     fn data_stays_while_another_content_names_it() {
         let deleted = from_value(json!({"metadata": {"name": "a"}, "spec": {"deletionPolicy": "Delete"}})).unwrap();
         let other = from_value(json!({"spec": {"source": {"snapshotHandle": "node/a"}}})).unwrap();
-        assert_eq!([data_to_erase(&deleted, &[]), data_to_erase(&deleted, &[other])], [Some("a"), None]);
+        assert_eq!([data_to_retire(&deleted, &[]), data_to_retire(&deleted, &[other])], [Some("a"), None]);
     }
 
     #[test]

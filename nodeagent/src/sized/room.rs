@@ -1,6 +1,6 @@
 //! Tells the scheduler how much room the node has for images, and makes room when the disk runs short.
 //!
-//! The volumes of deleted claims go first, and then scheduled snapshots: the oldest first, and one at a time. Deleted claims also give
+//! Retired copies go first, then the volumes of deleted claims, and then scheduled snapshots: the oldest first, and one at a time. Deleted claims also give
 //! way to a volume that is to be created or to grow.
 
 use std::io;
@@ -152,6 +152,10 @@ impl Watcher {
         contents: &[Arc<VolumeSnapshotContent>],
     ) -> Result<(), BoxError> {
         let (context, mut released) = (&shared.context, room::released(volumes.iter()));
+        if is_short && crate::retired::give_way(context).await? {
+            self.measured_at = None;
+            return Ok(());
+        }
         if !is_short {
             self.warned_at = None;
             released.retain(|volume| self.length(volume) > 0);

@@ -11,7 +11,7 @@ use keelson_copier::frame;
 use keelson_objects::storage::snapshots::{FINALIZER, handle};
 use keelson_process::BoxError;
 use keelson_volume::Activity;
-use nodeagent_volumes::sized::Slot;
+use nodeagent_resources::volumes::directories::owner;
 use nodeagent_volumes::sized::snapshots::{ARGUMENT, Facts, Order, Reply, facts};
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
@@ -130,15 +130,16 @@ async fn find_or_take(shared: &Shared, contents: &[VolumeSnapshotContent]) -> Re
     Ok(find().await?.ok_or(MISSING)?)
 }
 
-/// Removes the finalizer of a deleted content, after erasing its data if its policy says so.
+/// Removes the finalizer of a deleted content, after retiring its data if its policy says so.
 pub async fn delete(shared: &Shared, name: &str) -> Result<(), BoxError> {
     let api = shared.context.client.all::<VolumeSnapshotContent>();
     let Some(content) = api.find(name).await?.filter(|content| content.metadata.deletion_timestamp.is_some()) else {
         return Ok(());
     };
     set_aside::if_ordered(shared, &content).await?;
-    if let Some(id) = plan::data_to_erase(&content, &shared.own_contents()) {
-        shared.on_disk(id, |images, id| images.remove(&Slot::Snapshot(id.to_owned()))).await?;
+    if let Some(id) = plan::data_to_retire(&content, &shared.own_contents()) {
+        let snapshot = owner(&content.spec.volume_snapshot_ref);
+        shared.on_disk(id, move |images, id| images.retire_snapshot(id, snapshot.as_ref())).await?;
     }
     let others =
         Vec::from_iter(content.metadata.finalizers.iter().flatten().filter(|finalizer| *finalizer != FINALIZER));

@@ -1,6 +1,5 @@
 //! The jobs on one volume. Each can be interrupted anywhere, and run again.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::PersistentVolume;
@@ -10,13 +9,9 @@ use keelson_copier::frame;
 use keelson_objects::storage::sized::Shape;
 use keelson_process::BoxError;
 use keelson_volume::image::{Action, Operation, Outcome, REPORT, Report, Source};
-use nodeagent_host::untrusted::blocking;
-use nodeagent_pods::state_file;
 use nodeagent_resources::volumes::provision::Fence;
-use nodeagent_resources::volumes::{local_mounts, sub_paths};
-use nodeagent_runtime::ContainerFilter;
 use nodeagent_volumes::moves::{ARGUMENT, Role};
-use nodeagent_volumes::sized::{Images, Slot};
+use nodeagent_volumes::sized::{Images, Scratch};
 use serde_json::json;
 
 use super::plan::{self, Job};
@@ -24,12 +19,9 @@ use super::shared::Shared;
 use super::snapshots;
 use crate::copiers::{Copier, await_done, retry_mounts};
 use crate::local_volumes::subject;
-use crate::volume_users::fence_if_unused;
+use crate::volume_users::{fence_if_unused, stop_users};
 
 const POLL: Duration = Duration::from_millis(100);
-/// The grace period for the containers of a volume that has shut down. It is short, since they can write nothing more to the
-/// volume.
-const STOP_GRACE: Duration = Duration::from_secs(2);
 const NO_IMAGE: &str = "the volume is not of the class sized";
 
 async fn report(shared: &Shared, volume: &PersistentVolume, change: impl FnOnce(&mut Report)) -> Result<(), BoxError> {
@@ -66,7 +58,7 @@ pub async fn populate(shared: &Shared, name: &str) -> Result<(), BoxError> {
             Source::Volume(source) => snapshots::take(shared, &[(&source, name)]).await.map(|_| name.to_owned())?,
         };
         let create = move |images: &Images, name: &str| {
-            images.create_from(name, shape, &snapshot).and(images.remove(&Slot::Snapshot(name.to_owned())))
+            images.create_from(name, shape, &snapshot).and(images.discard(Scratch::CloneSource(name)))
         };
         shared.on_disk(name, create).await?;
     }
@@ -137,11 +129,7 @@ pub async fn drop_conversion(shared: &Shared, name: &str) -> Result<(), BoxError
     let Some(Job::DropConversion(_)) = plan::of_volume(&shared.fetch(name).await?, &[name.to_owned()]) else {
         return Ok(());
     };
-    // Without the directory, the image is the only copy.
-    let remove = |images: &Images, name: &str| {
-        images.pool.folder.join(name).metadata().and_then(|_| images.remove(&Slot::Converted(name.to_owned())))
-    };
-    shared.on_disk(name, remove).await
+    shared.on_disk(name, |images, name| images.discard(Scratch::Conversion(name))).await
 }
 
 /// Detaches a volume whose file system has shut down, so that it is mounted again. XFS restarts only when its last mount has gone,
@@ -151,23 +139,9 @@ pub async fn recover(shared: &Shared, name: &str) -> Result<(), BoxError> {
         let message = "The volume's file system has shut down, because its node's disk is full or has failed. Its containers are \
             restarted when it can be mounted again";
         shared.context.recorder.warning(&subject(&volume), "VolumeShutDown", message);
-        stop_users(shared, volume).await?;
+        stop_users(&shared.context, volume).await?;
     }
     shared.on_disk(name, |images, name| images.detach(name)).await?;
     retry_mounts(&shared.context, &shared.pods).await;
-    Ok(())
-}
-
-async fn stop_users(shared: &Shared, volume: Arc<PersistentVolume>) -> Result<(), BoxError> {
-    let (runtime, directories) = (&shared.context.runtime, shared.context.directories());
-    for uid in blocking(move || directories.users(&volume)).await?? {
-        let directory = state_file::directory(&shared.context.node.root_dir, &uid);
-        for container in
-            runtime.containers(&ContainerFilter { pod_uid: Some(uid), ..ContainerFilter::default() }).await?
-        {
-            runtime.stop_container(&container.id, STOP_GRACE).await?;
-        }
-        blocking(move || sub_paths::release(&directory).and_then(|()| local_mounts::release(&directory))).await??;
-    }
     Ok(())
 }

@@ -1,4 +1,5 @@
-//! Reports at once when this node has lost its copy of a volume that has a standby, so that the standby can take over.
+//! Reports at once when this node has lost its copy of a volume that has a standby, so that the standby can take over. The
+//! report also names the container images that the standby needs for that.
 
 use std::io;
 use std::sync::Arc;
@@ -14,6 +15,7 @@ use nodeagent_resources::volumes::provision;
 use nodeagent_volumes::sized::Images;
 use serde_json::json;
 
+use super::container_images;
 use crate::copiers::retry_mounts;
 use crate::moves::Mover;
 
@@ -48,16 +50,23 @@ async fn report(mover: &Mover, object: &Arc<PersistentVolume>) -> Result<(), Box
     let (volume, images) = (state_of(object), mover.context.images());
     let (what, directories, own) = (format!("the image of {}", volume.name), mover.directories.clone(), object.clone());
     let found = blocking_within(&what, FILE_SYSTEM_TIMEOUT, move || find_fault(&images, &directories, &own)).await??;
+    let is_damaged = mover.context.provision.standbys.damaged.lock().contains(&volume.name);
+    let found = found.or(is_damaged.then_some(Fault::DiskFailed));
     let fault = found.filter(|_| volume.pair.is_some()).map(|fault| (fault, volume.generation()));
-    if fault != volume.image.report.fault {
-        annotate(&mover.context.client, object, json!({REPORT: Report { fault, ..volume.image.report }})).await?;
+    let mut report = Report { fault, ..volume.image.report.clone() };
+    // The images stay while the volume has no pod.
+    let images = container_images::of_pods(&mover.pods, object);
+    if !images.is_empty() {
+        report.container_images = images;
+    }
+    if report != volume.image.report {
+        annotate(&mover.context.client, object, json!({REPORT: report})).await?;
         tracing::info!(volume = volume.name, fault = ?found, "reported on this node's copy of a volume");
     }
     Ok(())
 }
 
-/// Returns the fault of this node's copy, if it has one. A disk that hangs is no fault, since it may only be slow. Nor is an image
-/// that does not mount, since its standby would not mount either.
+/// Returns the fault of this node's copy, if it has one. A disk that hangs is no fault, since it may only be slow.
 fn find_fault(images: &Images, directories: &Directories, volume: &PersistentVolume) -> io::Result<Option<Fault>> {
     if images.pool.has_failed() {
         return Ok(Some(Fault::DiskFailed));

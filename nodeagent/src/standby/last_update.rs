@@ -11,6 +11,7 @@ use keelson_client::{Client, ListOptions};
 use keelson_copier::frame;
 use keelson_objects::storage::directories::NODE;
 use keelson_process::BoxError;
+use keelson_volume::replica::Rejection;
 use keelson_volume::{Volume, common_pair};
 use nodeagent_volumes::sized::Pool;
 use nodeagent_volumes::standby::{ARGUMENT, Command, Notice, Role};
@@ -50,7 +51,7 @@ async fn send(client: &Client, group: &[Volume], pool: &Pool, uplink: &Arc<Uplin
     let generation = group.iter().map(Volume::generation).min().unwrap_or(0);
     frame::send(&mut control, &Role::Send(pair.members.clone()), &[]).await?;
     // An error is ignored: a sender that has ended has sent its reason first, which is read below.
-    let _ = frame::send(&mut control, &Command { generation, handover: None }, &[]).await;
+    let _ = frame::send(&mut control, &Command::Update { generation, handover: None }, &[]).await;
     tokio::select! {
         biased;
         updated = await_update(&mut control) => updated,
@@ -61,10 +62,11 @@ async fn send(client: &Client, group: &[Volume], pool: &Pool, uplink: &Arc<Uplin
 async fn await_update(control: &mut UnixStream) -> Result<(), BoxError> {
     loop {
         match frame::receive(&mut *control).await?.0 {
-            FromSender::Notice(Notice::Progress { .. }) => {}
+            FromSender::Notice(Notice::Accepted | Notice::Progress { .. }) => {}
             FromSender::Notice(Notice::Updated(_)) => return Ok(()),
-            FromSender::Notice(Notice::Failed(why)) => return Err(why.into()),
-            FromSender::Notice(Notice::Skipped) | FromSender::Request(_) => {
+            FromSender::Notice(Notice::Failed(why) | Notice::Unusable { why, .. }) => return Err(why.into()),
+            FromSender::Notice(Notice::Behind) => return Err(Rejection::Ahead.into()),
+            FromSender::Notice(_) | FromSender::Request(_) => {
                 return Err("the volume still changes after its pods have ended".into());
             }
         }

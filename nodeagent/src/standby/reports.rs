@@ -1,8 +1,7 @@
-//! Follows the volumes whose standby this node is: reports on their copies, decides on failovers, and erases copies that are left over.
+//! Follows the volumes whose standby this node is: reports on their copies, decides on failovers, and retires copies that are left over.
 
 use std::collections::HashMap;
 use std::io;
-use std::sync::OnceLock;
 use std::time::Duration;
 
 use jiff::Timestamp;
@@ -14,13 +13,15 @@ use keelson_client::storage::claim_of;
 use keelson_process::BoxError;
 use keelson_process::metrics::Gauges;
 use keelson_volume::replica::{self, Holding};
-use keelson_volume::standby::{NODE, REPORT};
+use keelson_volume::standby::{NODE, REPORT, Report};
 use nodeagent_host::untrusted::blocking_within;
 use nodeagent_pods::context::Context;
+use nodeagent_resources::volumes::directories::owner;
 use nodeagent_resources::volumes::standbys::{Incoming, fetch, group_of};
 use nodeagent_volumes::kernel::boot_time;
 use nodeagent_volumes::standby::Copies;
 use serde_json::json;
+use tokio::sync::SetOnce;
 use tokio::time::{Instant, sleep};
 
 use crate::moves::Mover;
@@ -28,10 +29,10 @@ use crate::moves::Mover;
 const POLL: Duration = Duration::from_secs(2);
 /// How long the loop waits for work on one copy. The work goes on after that, but the other copies no longer wait for it.
 const DISK_TIMEOUT: Duration = Duration::from_secs(5);
-/// A copy is erased when no volume has asked for it for this long. During a switch, both caches can lack its volume.
-const ERASE_AFTER: Duration = Duration::from_secs(10);
-/// A copy that could not be erased, or must not be, is checked again after this time.
-const ERASE_AGAIN: Duration = Duration::from_secs(300);
+/// A copy is retired when no volume has asked for it for this long. During a switch, both caches can lack its volume.
+const RETIRE_AFTER: Duration = Duration::from_secs(10);
+/// A copy that could not be retired, or must not be, is checked again after this time.
+const RETIRE_AGAIN: Duration = Duration::from_secs(300);
 
 static LAG: Gauges = Gauges::new(
     "keelson_volume_standby_lag_seconds",
@@ -54,7 +55,7 @@ fn session(context: &Context, name: &str) -> Incoming {
 
 /// Reports on the copies whenever they or their volumes change. The watch in `watched` outlives a restart of this loop, and a node
 /// that has never been a standby does not open it.
-pub async fn run(mover: &Mover, watched: &OnceLock<Informer<PersistentVolume>>) {
+pub async fn run(mover: &Mover, watched: &SetOnce<Informer<PersistentVolume>>) {
     let (context, standbys) = (&mover.context, &mover.context.provision.standbys);
     let selector = format!("{NODE}={}", context.node.name);
     if matches!(on_disk(context, "", |copies, _| copies.names()).await, Ok(None)) {
@@ -65,10 +66,17 @@ pub async fn run(mover: &Mover, watched: &OnceLock<Informer<PersistentVolume>>) 
         }
     }
     let own = InformerOptions::default().labels(selector);
-    let volumes = watched.get_or_init(|| Informer::start(&context.client, own, &context.process.shutdown));
+    if !watched.initialized() {
+        // Only this loop sets it.
+        let _ = watched.set(Informer::start(&context.client, own, &context.process.shutdown));
+    }
+    let volumes = watched.wait().await;
     let (mut changes, mut left_over) = (volumes.subscribe(), HashMap::new());
     while volumes.synced().await {
         let (all, mut lags) = (Vec::from_iter(volumes.store().values().cloned()), Vec::new());
+        for volume in all.iter().map(|volume| state_of(volume)).filter(|it| it.image.report.outcome.is_some()) {
+            standbys.incoming.lock().entry(volume.name.clone()).or_default().note_rollback(&volume, boot_time());
+        }
         for volume in &all {
             match report(context, volumes, volume).await {
                 Ok(lag) => lags.extend(claim_of(volume).zip(lag)),
@@ -97,17 +105,22 @@ async fn report(
     object: &PersistentVolume,
 ) -> Result<Option<f64>, BoxError> {
     let volume = state_of(object);
-    let read = |copies: Copies<'_>, name: &str| {
-        if copies.0.pool.has_failed() { Ok(Holding::default()) } else { copies.holding(name) }
+    let claim = claim_of(object).and_then(owner);
+    let read = move |copies: Copies<'_>, name: &str| {
+        if copies.0.pool.has_failed() {
+            return Ok(Default::default());
+        }
+        claim.iter().try_for_each(|claim| copies.note_owner(name, claim))?;
+        Ok((copies.holding(name)?, copies.checks(name)?))
     };
-    let found = on_disk(context, &volume.name, read).await?;
-    let (holding, now) = (Holding { proof: session(context, &volume.name).proof, ..found }, boot_time());
-    let mut report = replica::report(&volume, &holding, now);
+    let (found, checks) = on_disk(context, &volume.name, read).await?;
+    let (holding, now) = (Holding { proof: session(context, &volume.name).proof(), ..found }, boot_time());
+    let mut report = Report { checks, ..replica::report(&volume, &holding, now) };
     if let Some(failover) = replica::awaited(&volume).cloned() {
         let (group, mut proofs) = (group_of(volumes, &volume.name), Vec::new());
-        for Incoming { over, proof, .. } in group.iter().map(|member| session(context, &member.name)) {
-            over.cancel();
-            proofs.push(proof);
+        for incoming in group.iter().map(|member| session(context, &member.name)) {
+            incoming.over.cancel();
+            proofs.push(incoming.proof());
         }
         let now = boot_time();
         let decide = move |copies: Copies<'_>, _: &str| copies.decide(&failover, &group, &proofs, now);
@@ -124,8 +137,8 @@ async fn report(
     Ok(holding.lag(&volume, now).map(|lag| lag.as_secs_f64()).or(estimate))
 }
 
-/// Erases the copies that no volume has asked for long enough. Returns all such copies, each with the time at which it is to be
-/// erased; `before` is the last result.
+/// Retires the copies that no volume has asked for long enough. Returns all such copies, each with the time at which it is to be
+/// retired; `before` is the last result.
 async fn sweep(
     mover: &Mover,
     volumes: &Informer<PersistentVolume>,
@@ -142,11 +155,11 @@ async fn sweep(
         if mover.volumes.get("", &name).is_some_and(|own| state_of(&own).generation() > generation) {
             over.cancel();
         }
-        let mut due = before.get(&name).copied().unwrap_or(Instant::now() + ERASE_AFTER);
+        let mut due = before.get(&name).copied().unwrap_or(Instant::now() + RETIRE_AFTER);
         if due <= Instant::now() {
-            due = Instant::now() + ERASE_AGAIN;
-            if let Err(error) = erase(context, &name).await {
-                tracing::warn!(volume = name, %error, "cannot erase a standby copy, trying again");
+            due = Instant::now() + RETIRE_AGAIN;
+            if let Err(error) = retire(context, &name).await {
+                tracing::warn!(volume = name, %error, "cannot retire a standby copy, trying again");
             }
         }
         left_over.insert(name, due);
@@ -154,7 +167,7 @@ async fn sweep(
     left_over
 }
 
-async fn erase(context: &Context, name: &str) -> Result<(), BoxError> {
+async fn retire(context: &Context, name: &str) -> Result<(), BoxError> {
     let volume = state_of(&fetch(&context.client, name).await?.unwrap_or_default());
     let has_image = on_disk(context, name, |copies, name| copies.0.has_volume(name)).await?;
     // A primary without its image is handing over, or has yet to activate this very copy.
@@ -162,5 +175,5 @@ async fn erase(context: &Context, name: &str) -> Result<(), BoxError> {
         return Ok(());
     }
     context.provision.standbys.incoming.lock().remove(name).unwrap_or_default().over.cancel();
-    Ok(on_disk(context, name, |copies, name| copies.erase(name)).await?)
+    Ok(on_disk(context, name, move |copies, name| copies.retire(name, volume.given_up.as_ref())).await?)
 }

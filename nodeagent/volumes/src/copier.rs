@@ -81,5 +81,11 @@ fn run(job: Job, images: &Images, link: &Arc<Link>, agent: &UnixStream) -> io::R
         Job::Prune { key, kept_tags, may_repack } => {
             json!(yielding(|| repository::prune(link, &key, &kept_tags, may_repack))?)
         }
+        Job::ListRetired => json!(images.pool.retirement().list()?),
+        Job::Recover { id, name } => json!(images.pool.retirement().recover(&id, &name)?),
+        Job::Erase { id } => {
+            images.pool.retirement().erase(&id)?;
+            json!(images.pool.trim().map(drop)?)
+        }
     })
 }

@@ -11,7 +11,9 @@ mod backup;
 pub mod copier;
 mod create;
 mod entry;
+mod extents;
 pub mod freezer;
+mod image_files;
 pub mod kernel;
 mod link;
 mod modes;
@@ -19,6 +21,7 @@ pub mod moves;
 pub mod record;
 mod repository;
 mod restore;
+pub mod retired;
 pub mod sized;
 pub mod standby;
 #[cfg(test)]

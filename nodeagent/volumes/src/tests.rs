@@ -386,14 +386,14 @@ fn content_whose_times_a_power_cut_has_lost_is_read_again() {
 }
 
 #[test]
-fn a_restore_sets_a_directory_or_an_image_aside() {
+fn a_restore_retires_the_directory_or_the_image_in_its_place() {
     let (folder, _node) = Folder::on_disk("xfs", "echo june >f; mkdir ../new; echo january >../new/f");
     let (copied, image) = (folder.back_up(), Shape { mode: Mode::Filesystem, capacity: 0 });
-    for (shape, aside) in [(Some(image), "f"), (None, "filesystem")] {
+    for (shape, aside) in [(Some(image), ".retired/ID@*/f"), (None, ".sized/images/.retired/ID@*/filesystem")] {
         let restored = folder.restore_with(&copied, shape, RestoreOptions { displaces: true, ..Default::default() });
-        assert!(Path::new(&restored.unwrap().set_aside.concat()).join(aside).exists());
+        folder.shell(&format!("ls {}", aside.replace("ID", &restored.unwrap().set_aside.concat())));
     }
-    assert_eq!(folder.shell("cat new/f .set-aside/*/f"), "june\njanuary\n");
+    assert_eq!(folder.shell("cat new/f .retired/*@displaced@kept@new/f"), "june\njanuary\n");
 }
 
 #[test]

@@ -93,7 +93,7 @@ impl Iterator for Walk {
             let directory = self.entered.last_mut()?;
             let Some(name) = directory.names.next() else {
                 self.entered.pop();
-                // A volume that has moved is emptied, which would look as if its pod had deleted the files.
+                // A volume that has moved may be freed, which would look as if its pod had deleted the files.
                 if self.entered.is_empty() && !self.volume.exists() {
                     return Some(Err("the volume has left the node meanwhile".to_owned()));
                 }

@@ -35,7 +35,7 @@ fn find_claim<'a>(volume: &PersistentVolume, cluster: &'a ClusterState) -> Optio
     cluster.storage.claim(&key).filter(|claim| claim.metadata.uid == named.uid)
 }
 
-/// Returns true if the volume's claim asks for a standby. A mistyped value neither creates a standby nor erases one.
+/// Returns true if the volume's claim asks for a standby. A mistyped value neither creates a standby nor gives one up.
 fn is_wanted(volume: &PersistentVolume, cluster: &ClusterState) -> bool {
     if claim_of(volume).is_none() || image_mode(volume).is_none() {
         return false;
@@ -66,6 +66,10 @@ pub fn need(group: &Group, cluster: &ClusterState, now: i64) -> Need {
     }
     if activity == Activity::Unpair {
         return Need::Unpair;
+    }
+    // After a restore, only a person gives up a standby that has not responded: by the claim, or by removing its node.
+    if first.is_unconfirmed() && first.standby().and_then(find_node).is_some() {
+        return Need::Nothing;
     }
     // The group lacks its pods until the claim names the new volume.
     if find_claim(&group.volumes[0], cluster).is_some_and(|claim| volume_name(claim).is_none()) {

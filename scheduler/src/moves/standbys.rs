@@ -8,7 +8,7 @@ use keelson_client::local_volumes::{annotation_patch, image_mode, state_of};
 use keelson_client::storage::claim_of;
 use keelson_client::{Client, Patch, annotation};
 use keelson_process::BoxError;
-use keelson_volume::standby::{NODE, PAIR, Pair, REPORT, REQUEST, UNPLACED};
+use keelson_volume::standby::{GIVEN_UP, GivenUp, NODE, PAIR, Pair, REPORT, REQUEST, UNPLACED};
 use serde_json::json;
 use tokio::time::sleep;
 
@@ -108,7 +108,14 @@ async fn pair(
     Ok(())
 }
 
-/// Writes the volume's pair, or removes the pair and records why the volume has none.
+/// Returns the order that releases the copy of a pair which is no longer wanted, unless that may have writes that the volume lacks.
+fn give_up(volume: &PersistentVolume) -> Option<GivenUp> {
+    let state = state_of(volume);
+    let Pair { id, node, .. } = state.pair.clone().filter(|_| !state.depends_on_standby())?;
+    Some(GivenUp { pair: id, node, claim: claim_of(volume)?.uid.clone() })
+}
+
+/// Writes the volume's pair, or removes the pair and records why the volume has none. Without a reason, a person has given it up.
 async fn write(
     client: &Client,
     volume: &PersistentVolume,
@@ -119,8 +126,11 @@ async fn write(
     if why.is_some() && why == annotation(metadata, UNPLACED) {
         return Ok(());
     }
-    let mut patch =
-        annotation_patch(metadata.resource_version.as_deref(), json!({PAIR: pair, UNPLACED: why, REPORT: null}));
+    let mut annotations = json!({PAIR: pair, UNPLACED: why, REPORT: null});
+    if let Some(given_up) = give_up(volume).filter(|_| pair.is_none() && why.is_none()) {
+        annotations[GIVEN_UP] = json!(given_up);
+    }
+    let mut patch = annotation_patch(metadata.resource_version.as_deref(), annotations);
     patch["metadata"]["labels"] = json!({NODE: pair.map(|pair| &pair.node)});
     client.all::<PersistentVolume>().patch(metadata.name.as_deref().unwrap_or_default(), &Patch::Merge(patch)).await?;
     Ok(())

@@ -4,6 +4,7 @@ mod anchors;
 mod building;
 mod commands;
 mod connections;
+mod erasure;
 mod keys;
 mod layout;
 mod links;

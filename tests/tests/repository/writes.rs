@@ -56,7 +56,7 @@ const EXCEPTIONS: &[Exception] = &[
         "blocks are allocated and freed in place",
     ),
     (
-        "nodeagent/volumes/src/sized/pool.rs",
+        "nodeagent/volumes/src/image_files.rs",
         &[".write(true)", ".sync_all("],
         "images, which loop devices write in place",
     ),

@@ -106,6 +106,9 @@ pub fn failover(inquiry: &Inquiry, claim: &Claim) -> Option<Problem> {
     if volume.failover.is_some() {
         return Some(FailingOver(summary.node?).of(claim).involving(Ref::new("Node", "", &volume.node)));
     }
+    if volume.is_unconfirmed() {
+        return Some(StandbyUnconfirmed(summary.node?).of(claim));
+    }
     let is_down = |node: Node| !node.is_ready() || node.annotation(FENCE).is_some();
     let is_needed = volume.fault().is_some() || inquiry.find("", &volume.node).is_some_and(is_down);
     let why = summary.unprotected.clone().filter(|_| is_needed && summary.lag_seconds.is_some())?;

@@ -15,12 +15,15 @@ use crate::objects::meta;
 const AFTER_START: Duration = Duration::from_secs(3600);
 
 /// Returns for how long a new volume is kept after its claim. A generic ephemeral volume is not kept, since it is meant to go with
-/// its pod.
+/// its pod. A volume without a period is deleted with its claim, and its node retires the data.
 pub fn period(claim: &PersistentVolumeClaim, class: &StorageClass) -> Option<Duration> {
     let is_ephemeral =
         claim.metadata.owner_references.iter().flatten().any(|it| it.kind == "Pod" && it.controller == Some(true));
-    let of_class = kept::period_in(&class.metadata.annotations).filter(|_| !is_ephemeral)?;
-    Some(of_class.min(kept::period_in(&claim.metadata.annotations).unwrap_or(of_class)))
+    let of_claim = if is_ephemeral { Some(Duration::ZERO) } else { kept::period_in(&claim.metadata.annotations) };
+    match kept::period_in(&class.metadata.annotations) {
+        Some(of_class) => Some(of_class.min(of_claim.unwrap_or(of_class))),
+        None => of_claim.filter(Duration::is_zero),
+    }
 }
 
 /// Returns how much longer a released volume stays. `uptime` is that of the controller.
@@ -62,7 +65,8 @@ mod tests {
             (keeping("2h"), keeping("0"), Some(0)),
             (keeping("2h"), keeping("9h"), Some(2)),
             (keeping("a week"), json!({}), Some(24)),
-            (keeping("2h"), of_pod, None),
+            (keeping("2h"), of_pod.clone(), Some(0)),
+            (json!({}), of_pod, Some(0)),
         ] {
             let given =
                 period(&object(json!({"metadata": claim})), &object(json!({"metadata": class, "provisioner": "a"})));

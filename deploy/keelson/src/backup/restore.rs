@@ -13,11 +13,12 @@ use keelson_supervisor::cluster::{self, Cluster, Layout, Mark, Network};
 use keelson_supervisor::files::{self, relocate};
 use keelson_supervisor::incarnation::{self, Cause, Serving, Signed, number};
 use keelson_supervisor::processes::{self, supervisor};
-use keelson_supervisor::{keys, machine};
+use keelson_supervisor::{api, keys, machine};
 
 use super::source::{Access, Source};
 use super::{fit, parts, put_back, trial};
 use crate::host::slot;
+use crate::volume::standbys;
 use crate::{config, store};
 
 const TRIAL_ENCRYPTION: &str = "encryption-of-the-backup.yaml";
@@ -105,7 +106,11 @@ pub async fn restore(layout: &Layout, options: &RestoreOptions, up: impl Future<
     if are_awaited() {
         parts::restore(layout, &source, &options.parts, options.node_name.is_some() && !options.force).await?;
     }
-    files::remove(&awaited_volumes(layout))
+    files::remove(&awaited_volumes(layout))?;
+    if options.trial {
+        return Ok(());
+    }
+    standbys::report_after_restore(&api::client(layout)?, &options.parts.lost_nodes()).await
 }
 
 /// Leaves a cluster that `up` takes up.

@@ -1,5 +1,6 @@
 //! Which backup a command means, and what it takes to get at it.
 
+use std::collections::HashMap;
 use std::path::PathBuf;
 
 use clap::Args;
@@ -49,8 +50,8 @@ impl Source {
     pub async fn at(layout: &Layout, location: &str, access: &Access, at: &str) -> Result<Source> {
         let (shelf, until) = (Shelf::new(location, &access.s3)?, moment(at, &Zoned::now())?);
         let named = shelf.names(PREFIX).await?.into_iter().filter_map(|name| Some((Name::parse(&name)?, name)));
-        let mut backups = Vec::from_iter(named.filter(|(parsed, _)| parsed.time <= until));
-        backups.sort_by_key(|(parsed, _)| parsed.time);
+        let mut backups = in_order(named.collect());
+        backups.retain(|(parsed, _)| at == "now" || parsed.time <= until);
         let (_, name) = backups.last().cloned().ok_or_else(|| {
             Error::new(format!("{shelf} has no scheduled backup from before {until:.0}"))
                 .hint("name a later time, or one file without --at")
@@ -85,6 +86,21 @@ impl Source {
     }
 }
 
+/// Sorts scheduled backups, the oldest first. Those of one server go by their numbers, since its clock may have jumped.
+fn in_order(mut backups: Vec<(Name, String)>) -> Vec<(Name, String)> {
+    let server = |file: &str| file.split('_').nth(1).map(str::to_owned);
+    backups.sort_by_key(|(parsed, _)| parsed.number);
+    let mut latest = HashMap::new();
+    let mut keyed = Vec::new();
+    for (parsed, file) in backups {
+        let time = latest.entry(server(&file)).or_insert(parsed.time);
+        *time = parsed.time.max(*time);
+        keyed.push((*time, (parsed, file)));
+    }
+    keyed.sort_by_key(|(time, _)| *time);
+    keyed.into_iter().map(|(_, backup)| backup).collect()
+}
+
 /// A day stands for its end.
 fn moment(text: &str, now: &Zoned) -> Result<Timestamp> {
     let end_of_day = Date::strptime("%F", text).map(|day| day.to_datetime(Time::MAX).to_string());
@@ -94,6 +110,14 @@ fn moment(text: &str, now: &Zoned) -> Result<Timestamp> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_clock_that_was_set_back_does_not_make_the_newest_backup_old() {
+        let files = ["b_00000001_20260101", "a_00000001_20260301", "a_00000002_20260201", "b_00000002_20260401"]
+            .map(|name| format!("{PREFIX}{name}T000000Z.backup"));
+        let backups = files.iter().rev().map(|file| (Name::parse(file).unwrap(), file.clone()));
+        assert_eq!(Vec::from_iter(in_order(backups.collect()).into_iter().map(|(_, file)| file)), files);
+    }
 
     #[test]
     fn a_day_includes_the_backups_of_that_day() {

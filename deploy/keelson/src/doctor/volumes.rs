@@ -1,16 +1,15 @@
-//! Finds the damaged pools and images on this machine, and the copies that restores have set aside.
+//! Finds the damaged pools and images on this machine.
 
 use std::fs::File;
 use std::io::{self, Read as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-use keelson_copier::SET_ASIDE;
 use keelson_supervisor::cluster::Layout;
 use keelson_supervisor::files;
 use keelson_supervisor::processes::supervisor;
 
-use crate::check::{Outcome, fail, warn};
+use crate::check::{Outcome, fail};
 use crate::host::sized::Directory;
 
 const REPAIR: &str = "see `dmesg`, and \"When an image does not mount\" in docs/tasks/sized-volumes.md";
@@ -20,13 +19,6 @@ pub fn check(layout: &Layout, nodes: &[String]) -> Vec<Outcome> {
     for directory in nodes.iter().map(|node| Directory::of(layout, node)) {
         outcomes
             .extend(damage(&directory, supervisor::is_running(layout)).into_iter().map(|found| fail(found, REPAIR)));
-        let parents = [directory.0.with_file_name(SET_ASIDE), directory.images().join(SET_ASIDE)];
-        for copy in parents.iter().flat_map(|parent| files::entries(parent)) {
-            outcomes.push(warn(
-                format!("a restore has set {} aside", copy.display()),
-                "remove it once you need nothing in it",
-            ));
-        }
     }
     outcomes
 }

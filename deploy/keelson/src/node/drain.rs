@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use crate::volume::claims::UNFINISHED;
 use crate::volume::moves::{Moves, arriving, bound_claim, claims_of, volumes_on};
-use crate::volume::snapshot;
+use crate::volume::{snapshot, standbys};
 
 const PAUSE: Duration = Duration::from_millis(500);
 
@@ -103,6 +103,7 @@ pub async fn refuse_losses(client: &Client, node: &str) -> Result<()> {
         }
     }
     losses.extend(snapshot::on_node(client, node).await?);
+    losses.extend(standbys::needed_on(client, node).await?);
     if losses.is_empty() {
         return Ok(());
     }

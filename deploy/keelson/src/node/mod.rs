@@ -21,17 +21,16 @@ use keelson_supervisor::store::{Access, Report, is_witness};
 use keelson_supervisor::witness::registry;
 use keelson_supervisor::{api, machine};
 use serde_json::{Value, json};
-use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
 use crate::backup::trial;
 use crate::volume::moves::volumes_on;
-use crate::volume::snapshot;
+use crate::volume::requests::is_open;
+use crate::volume::{retired, snapshot};
 use crate::{certs, store};
 use drain::Volumes;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
-const REACH: Duration = Duration::from_secs(3);
 const PAUSE: Duration = Duration::from_millis(250);
 
 #[derive(Subcommand)]
@@ -48,7 +47,7 @@ pub enum Action {
 pub struct Removal {
     /// As `kubectl get nodes` shows it, or the name of a witness
     name: String,
-    /// Give up pods that no controller would make anew, and volumes and snapshots on the node; ignore disruption budgets
+    /// Give up pods that no controller would make anew, and volumes, snapshots and last copies on the node; ignore disruption budgets
     #[arg(long)]
     force: bool,
     /// Move the node's local volumes to other nodes first
@@ -113,6 +112,7 @@ async fn remove(layout: &Layout, cluster: &Cluster, removal: Removal) -> Result<
     }
     if !removal.force {
         drain::refuse_losses(&client, name).await?;
+        refuse_kept_copies(layout, node.clone()).await?;
     }
     let voters = staying.iter().filter(|report| !report.member.is_learner).count();
     let has_witness = staying.iter().any(|report| is_witness(&report.member));
@@ -153,14 +153,22 @@ async fn remove(layout: &Layout, cluster: &Cluster, removal: Removal) -> Result<
     Ok(())
 }
 
+/// Fails if the node has retired copies that nobody has given up.
+async fn refuse_kept_copies(layout: &Layout, node: Option<Node>) -> Result<()> {
+    let Some(node) = node else { return Ok(()) };
+    let kept = retired::on_node(layout, node).await.into_iter().filter(|found| !found.copy.gives_way());
+    let kept = Vec::from_iter(kept.map(|found| found.describe()));
+    if kept.is_empty() {
+        return Ok(());
+    }
+    Err(Error::new("the node stays, because these retired copies would be lost with it")
+        .listing(kept)
+        .hint("use `keelson volume recover` or `keelson volume erase` on each, or give them up with --force"))
+}
+
 /// A machine that joined has a member of its own name. The first machine is `node-1`, with `member-1` and so on.
 fn is_of(report: &Report, node: &str) -> bool {
     report.member.name == node || (node == "node-1" && cluster::is_founders_name(&report.member.name))
-}
-
-async fn is_open(address: Option<SocketAddr>) -> bool {
-    let Some(address) = address else { return false };
-    matches!(timeout(REACH, TcpStream::connect(address)).await, Ok(Ok(_)))
 }
 
 async fn change(client: &Client, name: &str, patch: Value) -> Result<()> {

@@ -5,8 +5,9 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod};
 use keelson_cli::{Error, Result, in_time, say};
 use keelson_client::local_volumes::{annotate, health, state_of};
-use keelson_client::{Client, DeleteOptions, ObjectKey};
+use keelson_client::{Client, DeleteOptions, ObjectKey, Patch};
 use keelson_objects::fencing::CONDITION;
+use keelson_supervisor::api;
 use keelson_volume::failover::{Health, Obstacle, Situation};
 use keelson_volume::standby::{FAILOVER, REQUEST, SET_ASIDE};
 use keelson_volume::{Summary, Volume, failover};
@@ -15,7 +16,7 @@ use tokio::time::Instant;
 
 use super::claims::{Bound, ClaimName, unfinished_pods};
 use super::moves::{bound_claim, claims_of};
-use super::requests::{POLL, TIMEOUT, retried};
+use super::requests::{POLL, TIMEOUT, is_open, retried};
 use crate::host::prompt;
 
 #[derive(Args)]
@@ -59,7 +60,13 @@ pub async fn command(client: &Client, options: &Options) -> Result<()> {
         members.push(read_volume(client, name).await?);
     }
     let group = Vec::from_iter(members.iter().map(state_of));
-    let primary = check_nodes(client, &key, &volume, &group).await?;
+    let node = find_node(client, from).await?;
+    // A Node stays Ready for a while after its machine has stopped.
+    let has_just_stopped = options.machine_is_off
+        && health(node.as_ref()) == Health::Healthy
+        && !is_open(node.as_ref().and_then(api::agent_address)).await;
+    let primary = if has_just_stopped { Health::Silent } else { health(node.as_ref()) };
+    check_nodes(client, &key, &volume, &group, primary).await?;
     let is_primary_up = primary == Health::Healthy;
     let claims = Vec::from_iter(members.iter().filter_map(bound_claim));
     let old_pods = async || {
@@ -79,6 +86,9 @@ pub async fn command(client: &Client, options: &Options) -> Result<()> {
     say!("The copy on {to} is {}.", lag.unwrap_or_default());
     if !options.yes && prompt::is_interactive() && !prompt::confirm("What it lacks will be lost. Fail over?")? {
         return Err(Error::new("nothing was changed"));
+    }
+    if has_just_stopped {
+        mark_silent(client, from).await?;
     }
     let generation = mark(client, &group).await?;
     // A node that is up stops its pods itself. The mark keeps their successors from it.
@@ -102,14 +112,32 @@ pub async fn command(client: &Client, options: &Options) -> Result<()> {
     Ok(())
 }
 
-/// Fails if the controller would give the failover up. Returns the health of the primary's node.
-async fn check_nodes(client: &Client, key: &ObjectKey, volume: &Volume, group: &[Volume]) -> Result<Health> {
+/// Sets the Node's condition Ready to Unknown, as the node controller would soon. An agent that still runs sets it back.
+async fn mark_silent(client: &Client, node: &str) -> Result<()> {
+    let ready = json!({
+        "type": "Ready",
+        "status": "Unknown",
+        "reason": "NodeStatusUnknown",
+        "message": "An administrator has stated that the machine is off.",
+        "lastTransitionTime": format!("{:.0}", Timestamp::now()),
+    });
+    let patch = Patch::Strategic(json!({"status": {"conditions": [ready]}}));
+    retried("change the node", async || client.all::<Node>().patch_status(node, &patch).await).await.map(drop)
+}
+
+/// Fails if the controller would give the failover up.
+async fn check_nodes(
+    client: &Client,
+    key: &ObjectKey,
+    volume: &Volume,
+    group: &[Volume],
+    primary: Health,
+) -> Result<()> {
     let (from, to) = (&volume.node, volume.standby().unwrap_or_default());
-    let (primary, standby) =
-        (health(find_node(client, from).await?.as_ref()), health(find_node(client, to).await?.as_ref()));
+    let standby = health(find_node(client, to).await?.as_ref());
     let unchanged = |why: String| Error::new(format!("nothing was changed, because {why}"));
     match (Situation { group: group.to_vec(), primary, standby, ..Situation::default() }).check(None) {
-        Ok(()) => Ok(primary),
+        Ok(()) => Ok(()),
         Err(Obstacle::PrimaryHealthy) => Err(unchanged(format!("{from} is healthy and a failover loses data")).hint(
             format!("a lost node is NotReady within a minute. To lose nothing: keelson volume move {key} --to {to}"),
         )),

@@ -7,9 +7,11 @@ mod move_claim;
 pub mod moves;
 mod operation;
 pub mod requests;
+pub mod retired;
 mod rollback;
 pub mod room;
 pub mod snapshot;
+pub mod standbys;
 pub mod status;
 
 use clap::Subcommand;
@@ -29,6 +31,10 @@ pub enum Action {
     Convert(convert::Options),
     /// Switch a claim whose node is down to its standby copy, which lacks the latest writes. Type it on a server
     Failover(failover::Options),
+    /// Make a new claim of a retired copy, which `keelson volumes` lists. Type it on a server
+    Recover(retired::Recover),
+    /// Erase retired copies at once. Type it on a server
+    Erase(retired::Erase),
 }
 
 pub async fn act(layout: &Layout, action: Action) -> Result<()> {
@@ -38,6 +44,8 @@ pub async fn act(layout: &Layout, action: Action) -> Result<()> {
         Action::Failover(options) => failover::command(&client, &options).await,
         Action::Snapshot(options) => snapshot::command(&client, &options).await,
         Action::Rollback(options) => rollback::command(&client, &options).await,
+        Action::Recover(options) => retired::recover(layout, &client, &options).await,
+        Action::Erase(options) => retired::erase(layout, &client, &options).await,
         Action::Convert(options) => convert::command(layout, &client, &options).await,
     }
 }

@@ -174,7 +174,9 @@ impl Job {
             let reason = format!("the volume has moved to {node}: create the pod again, without a nodeName");
             return Err(volumes::Error::Refused { volume: volume.name.clone(), reason });
         }
-        let Err(error) = provision.ensure(&self.context.client, &directories, persistent).await else { return Ok(()) };
+        let Err(error) = provision.ensure_for_use(&self.context.client, &directories, persistent).await else {
+            return Ok(());
+        };
         if matches!(error, provision::Error::Lost { .. }) {
             provision.missed.notify_one();
             // Without the link, a replacement directory counts as new to the pod and gets its fsGroup.

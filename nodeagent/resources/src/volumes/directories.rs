@@ -6,16 +6,19 @@
 
 use std::path::{Path, PathBuf};
 
-use k8s_openapi::api::core::v1::PersistentVolume;
+use k8s_openapi::api::core::v1::{ObjectReference, PersistentVolume};
 use keelson_client::local_volumes::{image_mode, shape, state_of};
+use keelson_client::storage::claim_of;
 use keelson_files::{Durable, Volatile};
 use keelson_objects::storage::directories::{FINALIZER, NODE, PROVISIONER};
+use keelson_objects::storage::kept;
 use keelson_objects::storage::{PROVISIONED_BY, VOLUME_PROTECTION, sized};
 use keelson_volume::mount_options;
+use keelson_volume::retired::Owner;
 use nodeagent_host::untrusted::if_found;
 use nodeagent_volumes::moves::{Departure, Transit};
 use nodeagent_volumes::record;
-use nodeagent_volumes::sized::{Images, Pool, Slot};
+use nodeagent_volumes::sized::{Deletion, Images, Pool};
 use nodeagent_volumes::standby::Copies;
 
 use super::{CLAIMS, Failure};
@@ -98,6 +101,15 @@ impl Directories {
         }
     }
 
+    /// Notes on the disk which claim has the volume's data.
+    pub fn note_claim(&self, volume: &PersistentVolume) -> std::io::Result<()> {
+        let is_bound = volume.status.as_ref().is_some_and(|status| status.phase.as_deref() == Some("Bound"));
+        match claim_of(volume).and_then(owner).filter(|_| is_bound && self.keeps(volume)) {
+            Some(claim) => self.images().note_owner(identity(volume)[0], &claim),
+            None => Ok(()),
+        }
+    }
+
     /// Gives up the volume's data for good. This commits a move.
     #[doc(hidden)]
     pub fn leave(&self, volume: &PersistentVolume, departure: &Departure) -> std::io::Result<()> {
@@ -174,7 +186,7 @@ impl Directories {
             && self.keeps(volume)
     }
 
-    /// Removes the volume's directory with its content. Returns false, and removes nothing, while a pod still uses it.
+    /// Erases or retires the volume's data. Returns false, and removes nothing, while a pod still uses it.
     pub fn remove(&self, volume: &PersistentVolume) -> Result<bool, Failure> {
         let Some(path) = self.path(volume) else { return Ok(true) };
         // The data of a volume that has left is removed on its new node, so the finalizer stays.
@@ -182,16 +194,19 @@ impl Directories {
         if has_left || !self.users(volume).map_err(Failure::at("list", &self.root))?.is_empty() {
             return Ok(false);
         }
-        // An interrupted conversion or cloning leaves a further copy under the volume's name.
-        let [name, _] = identity(volume);
-        for slot in [Slot::Baseline, Slot::Converted, Slot::Snapshot, Slot::Volume] {
-            self.images().remove(&slot(name.to_owned())).map_err(Failure::at("remove", &path))?;
-        }
-        for tree in [self.folder().join(keelson_copier::UNFINISHED).join(name), self.folder().join(name)] {
-            nodeagent_host::untrusted::remove_tree(&tree).map_err(Failure::at("remove", &tree))?;
-        }
+        let deletion = Deletion {
+            name: identity(volume)[0],
+            has_period: kept::period_in(&volume.metadata.annotations).is_some(),
+            claim: claim_of(volume).and_then(|claim| claim.uid.as_deref()),
+        };
+        self.images().delete_volume(deletion).map_err(Failure::at("remove", &path))?;
         Ok(true)
     }
+}
+
+/// Returns the claim or the VolumeSnapshot of a reference, unless that is only a reservation.
+pub fn owner(ObjectReference { namespace, name, uid, .. }: &ObjectReference) -> Option<Owner> {
+    Some(Owner { namespace: namespace.clone()?, name: name.clone()?, uid: uid.clone()? })
 }
 
 /// Returns a volume's name and UID.

@@ -24,7 +24,7 @@ use tokio::sync::{Notify, watch};
 
 use super::directories::Directories;
 use super::room::Reclaimable;
-use super::standbys::Standbys;
+use super::standbys::{Comparison, Standbys};
 
 /// How long ago an earlier release's provisioner may have created a volume that counts as new.
 const MAX_NEW_VOLUME_AGE: SignedDuration = SignedDuration::from_mins(10);
@@ -40,7 +40,7 @@ pub enum Error {
          put it back, or accept the loss: kubectl annotate pv {name} {CREATE}=true --overwrite"
     )]
     Lost { name: String, path: String },
-    #[error("the volume is being restored from {0}; if `keelson restore` no longer runs, type it again")]
+    #[error("the volume is being restored from {0}; if that command no longer runs, type it again")]
     Restoring(String),
     #[error("the volume is {0}")]
     Busy(State),
@@ -109,8 +109,14 @@ impl Provision {
         }
         let (own, found) = (directories.clone(), volume.clone());
         // A move can be committed between any two of these calls.
-        let inspect =
-            move || own.settle_move(&found).and_then(|_| Ok((own.provide(&found)?, own.settle_move(&found)?)));
+        let inspect = move || {
+            own.settle_move(&found)?;
+            let exists = own.provide(&found)?;
+            if exists {
+                own.note_claim(&found)?;
+            }
+            Ok((exists, own.settle_move(&found)?))
+        };
         let inspected = blocking_within(&path, FILE_SYSTEM_TIMEOUT, inspect).await.flatten();
         let (exists, departure) = inspected.map_err(|error| Error::Failed(format!("cannot read {path}: {error}")))?;
         if departure.is_some() {
@@ -133,6 +139,21 @@ impl Provision {
             // An API server of an earlier release does not allow it. It is tried again later.
             Err(error) if !error.is_forbidden() => Err(Error::Failed(format!("cannot annotate PV {name:?}: {error}"))),
             _ => Ok(()),
+        }
+    }
+
+    /// Like [`Provision::ensure`], for a pod or an NFS server. A volume with a standby also waits until its node has compared the two
+    /// copies, because its disk may have gone back in time.
+    pub async fn ensure_for_use(
+        &self,
+        client: &Client,
+        directories: &Directories,
+        volume: &PersistentVolume,
+    ) -> Result<(), Error> {
+        self.ensure(client, directories, volume).await?;
+        match self.standbys.comparison(&state_of(volume)).await {
+            Some(Comparison::Behind) => Err(Error::Busy(State::Behind)),
+            Some(Comparison::Accepted | Comparison::NoResponse) | None => Ok(()),
         }
     }
 

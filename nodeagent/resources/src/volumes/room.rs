@@ -51,7 +51,7 @@ pub fn is_short(mut disk: Readings, thresholds: &Thresholds) -> bool {
     is_almost_full || !disk.shortages(thresholds).is_empty()
 }
 
-/// Tracks how many released volumes could still be deleted, so that evictions can wait for that space.
+/// Tracks how many released volumes and retired copies could still be deleted, so that evictions can wait for that space.
 #[derive(Default)]
 pub struct Reclaimable(Mutex<State>);
 
@@ -59,6 +59,8 @@ pub struct Reclaimable(Mutex<State>);
 #[derive(Default)]
 struct State {
     count: usize,
+    /// The number of retired copies that give way.
+    retired: usize,
     /// When the wait for the next deletion began, and when `is_worth_waiting` was last called.
     waiting: Option<(Instant, Instant)>,
 }
@@ -67,7 +69,13 @@ impl Reclaimable {
     /// Sets the number of released volumes. A decrease is progress, so it resets the wait.
     pub fn set_count(&self, count: usize) {
         let mut state = self.0.lock();
-        *state = State { count, waiting: state.waiting.filter(|_| count >= state.count) };
+        *state = State { count, waiting: state.waiting.filter(|_| count >= state.count), ..*state };
+    }
+
+    /// The same for the retired copies that give way.
+    pub fn set_retired(&self, retired: usize) {
+        let mut state = self.0.lock();
+        *state = State { retired, waiting: state.waiting.filter(|_| retired >= state.retired), ..*state };
     }
 
     /// Returns true if a released volume remains and the wait for its deletion has lasted less than [`EVICTION_DELAY`]. Call
@@ -75,8 +83,9 @@ impl Reclaimable {
     pub fn is_worth_waiting(&self, now: Instant) -> bool {
         let mut state = self.0.lock();
         let since = state.waiting.filter(|(_, last)| now < *last + 10 * EVICTION_DELAY).map_or(now, |(since, _)| since);
-        state.waiting = (state.count > 0).then_some((since, now));
-        state.count > 0 && now < since + EVICTION_DELAY
+        let has_any = state.count + state.retired > 0;
+        state.waiting = has_any.then_some((since, now));
+        has_any && now < since + EVICTION_DELAY
     }
 }
 

@@ -1,6 +1,7 @@
 //! What the agent remembers of standby copies, and how it reads their state from a volume.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
+use std::time::Duration;
 
 use k8s_openapi::api::core::v1::PersistentVolume;
 use keelson_client::Client;
@@ -11,17 +12,65 @@ use keelson_volume::Volume;
 use keelson_volume::moves::Stage;
 use keelson_volume::replica::Proof;
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
+
+/// The longest that a pod waits for a standby which neither responds nor fails.
+const COMPARISON_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// What a standby has said to the version of its primary's copy.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Comparison {
+    Accepted,
+    Behind,
+    NoResponse,
+}
 
 #[derive(Default)]
 pub struct Standbys {
     /// How the updates of this node's groups go, by the ID of their pair.
     pub outgoing: Mutex<HashMap<String, Stage>>,
+    /// How far the check has come that precedes a group's move to its standby, by the ID of its pair.
+    pub checks: Mutex<HashMap<String, Stage>>,
+    /// The volumes of this node whose images are so damaged that they do not mount.
+    pub damaged: Mutex<HashSet<String>>,
+    /// The last comparison for each volume of this node, with the ID of the pair and the generation for which it holds.
+    comparisons: watch::Sender<HashMap<String, (String, u64, Comparison)>>,
     /// The last session for each copy on this node, by the name of its volume.
     pub incoming: Mutex<HashMap<String, Incoming>>,
     /// Notified when a copy on this node has been created, or has got the first proof of a session.
     pub changed: Notify,
+}
+
+impl Standbys {
+    /// Notes a comparison for the volumes of a group. `None` means that they have to be compared again. A standby that stops
+    /// responding still has the later writes that it has reported.
+    pub fn note_comparison(&self, group: &[Volume], comparison: Option<Comparison>) {
+        self.comparisons.send_modify(|all| {
+            for volume in group {
+                if comparison == Some(Comparison::NoResponse) && find(all, volume).is_some() {
+                    continue;
+                }
+                match comparison.zip(volume.pair.as_ref()) {
+                    Some((new, pair)) => all.insert(volume.name.clone(), (pair.id.clone(), volume.generation(), new)),
+                    None => all.remove(&volume.name),
+                };
+            }
+        });
+    }
+
+    /// Waits for the comparison of a volume of this node. Returns `None` if it has no standby, or that takes too long.
+    pub async fn comparison(&self, volume: &Volume) -> Option<Comparison> {
+        volume.pair.as_ref()?;
+        let mut comparisons = self.comparisons.subscribe();
+        let compared = comparisons.wait_for(|all| find(all, volume).is_some());
+        find(&*tokio::time::timeout(COMPARISON_TIMEOUT, compared).await.ok()?.ok()?, volume)
+    }
+}
+
+fn find(all: &HashMap<String, (String, u64, Comparison)>, volume: &Volume) -> Option<Comparison> {
+    let (pair, generation, comparison) = all.get(&volume.name)?;
+    (*pair == volume.pair.as_ref()?.id && *generation == volume.generation()).then_some(*comparison)
 }
 
 #[derive(Clone, Default)]
@@ -30,7 +79,29 @@ pub struct Incoming {
     pub over: CancellationToken,
     /// The volume's generation when the session began.
     pub generation: u64,
-    pub proof: Option<Proof>,
+    proof: Option<Proof>,
+    /// The ID of the volume's last rollback, and the reading of CLOCK_BOOTTIME at which this agent learned of it.
+    rollback: Option<(String, Duration)>,
+}
+
+impl Incoming {
+    pub fn set_proof(&mut self, proof: Proof) {
+        self.proof = Some(proof);
+    }
+
+    /// Returns the last proof, unless a rollback has ended since. The copy may then have the data that the rollback has discarded,
+    /// and must not take over by itself.
+    pub fn proof(&self) -> Option<Proof> {
+        self.proof.filter(|proof| self.rollback.as_ref().is_none_or(|(_, seen_at)| proof.at >= *seen_at))
+    }
+
+    /// Notes the volume's last rollback, if this is the first time that the agent sees it.
+    pub fn note_rollback(&mut self, volume: &Volume, now: Duration) {
+        let Some(outcome) = volume.image.report.outcome.as_ref().filter(|it| it.failure.is_none()) else { return };
+        if self.rollback.as_ref().is_none_or(|(id, _)| *id != outcome.id) {
+            self.rollback = Some((outcome.id.clone(), now));
+        }
+    }
 }
 
 /// Returns the members of the volume's pair that are in the cache.
@@ -50,5 +121,42 @@ pub async fn fetch(client: &Client, name: &str) -> Result<Option<PersistentVolum
     match client.all().find(name).await {
         Err(error) if error.is_forbidden() => Ok(None),
         found => found,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+    use keelson_volume::image::Outcome;
+    use keelson_volume::standby::Pair;
+
+    use super::*;
+
+    #[test]
+    fn a_proof_from_before_a_rollback_does_not_count() {
+        let (mut incoming, mut volume) = (Incoming::default(), Volume::default());
+        volume.image.report.outcome = Some(Outcome { id: "1".into(), failure: None });
+        for (proved_at, now, counts) in [(1, 2, false), (3, 4, true)] {
+            incoming.set_proof(Proof { generation: 0, at: Duration::from_secs(proved_at), time: 0 });
+            incoming.note_rollback(&volume, Duration::from_secs(now));
+            assert_eq!(incoming.proof().is_some(), counts);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_pod_waits_for_a_comparison_of_this_very_pair() {
+        let paired = |id: &str| {
+            let pair = Some(Pair { id: id.into(), node: "b".into(), members: Vec::new() });
+            [Volume { pair, ..Volume::default() }]
+        };
+        let standbys = Standbys::default();
+        let outcome = |id| standbys.comparison(&paired(id)[0]).now_or_never();
+        assert_eq!(outcome("p"), None);
+        for comparison in [Comparison::Behind, Comparison::NoResponse] {
+            standbys.note_comparison(&paired("p"), Some(comparison));
+            assert_eq!([outcome("p"), outcome("q")], [Some(Some(Comparison::Behind)), None]);
+        }
+        standbys.note_comparison(&paired("p"), None);
+        assert_eq!(outcome("p"), None);
     }
 }

@@ -22,9 +22,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::kernel::yielding;
 use crate::sized::mirror::Mirror;
-use crate::sized::{Images, Slot};
+use crate::sized::{Images, Scratch, Slot};
 use receiver::Room;
 use sender::{Changes, Sender};
+pub(crate) use transit::UNCHECKED;
 pub use transit::{Departure, Transit};
 
 /// The first argument that makes the agent's binary run as one end of a move.
@@ -108,7 +109,7 @@ fn convert(
     let (folder, slot) = (&images.pool.folder, Slot::Converted(name.to_owned()));
     match (folder.join(name).try_exists()?, images.has_volume(name)?) {
         (true, true) => return Err(io::Error::other("the node has both a directory and an image of the volume")),
-        (true, false) => images.remove(&slot)?,
+        (true, false) => images.discard(Scratch::Conversion(name))?,
         // The objects were restored from before an earlier conversion.
         (false, has_image) if has_image || images.find(&slot)?.is_some() => return Ok(()),
         (false, _) => return Err(io::Error::other("the volume's directory is missing")),

@@ -19,9 +19,9 @@ use super::protocol::{Checksummer, IMAGE, Message, Reply};
 use super::transit::{FILES, Transit};
 use crate::create::{create_special, set_metadata};
 use crate::entry::Entry;
+use crate::extents::punch;
 use crate::kernel::{Disk, prefetch};
 use crate::sized::Pool;
-use crate::sized::extents::punch;
 use crate::untrusted::{Handle, MAX_DEPTH, if_found, remove_tree};
 
 /// The data is verified after this many blocks, also if the sender does not ask.
@@ -48,7 +48,7 @@ pub fn serve(peer: &UnixStream, folder: &Path, name: &str, workspace: &Path, roo
             )));
         }
         Durable.create_directory(folder, 0o700)?;
-        let generation = Receiver::begin(&mut input, workspace, room)?.run(&mut input, || reply(Ok(())))?;
+        let generation = Receiver::begin(&mut input, folder, workspace, room)?.run(&mut input, || reply(Ok(())))?;
         Transit::new(folder).deliver(&workspace.join(TOP), name, generation)
     };
     reply(receive().map_err(|error| format!("on the target: {error}")))?;
@@ -84,13 +84,23 @@ fn out_of_order() -> io::Error {
     io::Error::other("the source does not keep to the protocol")
 }
 
+/// Frees retired copies that give way, until the disk has more than this many bytes to use.
+fn make_room(pool: &Pool, bytes: u64) -> io::Result<()> {
+    while let Some(shortage) = bytes.checked_sub(Disk::of(File::open(&pool.folder)?)?.usable())
+        && pool.give_way_on_disk(shortage)?
+    {}
+    Ok(())
+}
+
 impl Receiver {
-    fn begin(input: impl Read, workspace: &Path, room: Room<'_>) -> io::Result<Receiver> {
+    fn begin(input: impl Read, folder: &Path, workspace: &Path, room: Room<'_>) -> io::Result<Receiver> {
         let Message::Begin { total, key } = frame::read(input)?.0 else { return Err(out_of_order()) };
         let files = workspace.join(FILES);
         Durable.create_directory(&files, 0o700)?;
         let limit = match room {
-            Room::Disk(reserve) => Limit::Reserve(reserve),
+            Room::Disk(reserve) => {
+                make_room(&Pool::new(folder), total.saturating_add(reserve)).map(|()| Limit::Reserve(reserve))?
+            }
             Room::Pool(pool) => {
                 pool.allocate_as(&files.join(IMAGE.to_string()), total).map(|()| Limit::ImageLength(total))?
             }

@@ -15,8 +15,8 @@ use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use prost::Message as _;
 
 use super::protocol::{Checksummer, IMAGE, Message, Reply};
+use crate::extents;
 use crate::kernel;
-use crate::sized::extents;
 use crate::sized::mirror::Mirror;
 use crate::untrusted::Handle;
 use crate::walk::{Found, Walk, unreadable};

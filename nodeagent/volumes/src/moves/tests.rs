@@ -142,6 +142,7 @@ fn the_old_copy_goes_only_after_the_switch_and_its_name_says_where_to() -> io::R
     let after_sweep = |generation| transit.sweep(|_| generation).map(|()| shell(folder.path(), "cd .moves; echo */*"));
     assert_eq!(after_sweep(Some(3))?, "arrived@w@3/f left@v@7@uid@b/f\n");
     assert_eq!(after_sweep(None)?, "arrived@w@3/f\n");
+    assert_eq!(shell(folder.path(), "cd .retired; echo *@moved@released@v/f | wc -w; ls *@v"), "1\nf\n");
     assert!(backup.last().is_some_and(|last| last.is_err()), "a backup takes the emptied copy for the volume");
     assert_eq!(transit.departure("v", "uid", 0)?, Some(departure));
     assert_eq!([transit.departure("v", "uid", 7)?, transit.departure("v", "another", 0)?], [None, None]);

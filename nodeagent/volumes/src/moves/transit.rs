@@ -2,20 +2,26 @@
 //!
 //! - `incoming@AGENT@RANDOM` is the workspace of a receiver.
 //! - `arrived@VOLUME@GENERATION` is a whole and durable copy. It may be the only one, so it stays until a later one is known.
-//! - `left@VOLUME@GENERATION@UID@NODE` is the old copy of a volume that has moved to that node. It is emptied, and then stays.
+//! - `left@VOLUME@GENERATION@UID@NODE` is the old copy of a volume that has moved to that node. When it is retired, an empty directory
+//!   of this name stays, which is called `gone@…` meanwhile.
 
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
 use keelson_files::Durable;
+use keelson_volume::retired::{Fate, Kind};
 
 use super::protocol::IMAGE;
+use crate::retired::Area;
 use crate::sized::Pool;
 use crate::untrusted::{if_found, remove_tree};
 
 /// The subdirectory of a workspace that holds the numbered files.
 pub(super) const FILES: &str = "files";
+
+/// The attribute of an old copy whose successor has not been read back whole.
+pub(crate) const UNCHECKED: &str = "user.keelson.unchecked";
 
 /// A random ID of this process, which tells its workspaces from those that an earlier agent has left.
 static AGENT: LazyLock<String> = LazyLock::new(|| format!("{:016x}", rand::random::<u64>()));
@@ -97,7 +103,7 @@ impl Transit {
             return Ok(None);
         }
         let parse = |entry: &String| match entry.split('@').collect::<Vec<_>>()[..] {
-            ["left", volume, generation, owner, to] if (volume, owner) == (name, uid) => {
+            ["left" | "gone", volume, generation, owner, to] if (volume, owner) == (name, uid) => {
                 Some(Departure { generation: generation.parse().ok()?, to: to.to_owned() })
             }
             _ => None,
@@ -112,22 +118,42 @@ impl Transit {
         Ok(found)
     }
 
-    /// Removes what is no longer needed. `generation_of` returns the generation of a volume that the cluster has on this node.
+    /// Retires the copies that are no longer needed. `generation_of` returns the generation of a volume that the cluster has on this node.
     pub fn sweep(&self, generation_of: impl Fn(&str) -> Option<u64>) -> io::Result<()> {
         for entry in self.names()? {
             let is_outdated =
                 |name, generation: &str| generation.parse().is_ok_and(|own| generation_of(name) > Some(own));
             match entry.split('@').collect::<Vec<_>>()[..] {
                 ["incoming", agent, _] if agent != *AGENT => remove_tree(&self.path(&entry))?,
-                ["arrived" | "left", name, generation, ..] if is_outdated(name, generation) => {
-                    remove_tree(&self.path(&entry))?
+                ["arrived", name, generation] if is_outdated(name, generation) => {
+                    Area::new(&self.folder).retire(&self.path(&entry), name, Kind::Unfinished, Fate::Released)?;
                 }
-                ["left", name, ..] if generation_of(name).is_none() => {
-                    std::fs::read_dir(self.path(&entry))?.try_for_each(|child| remove_tree(&child?.path()))?;
+                ["left", name, generation, ..] if is_outdated(name, generation) => {
+                    self.retire_old_copy(&entry, name)?;
+                    std::fs::remove_dir(self.path(&entry))?;
+                }
+                ["left", name, ..] if generation_of(name).is_none() => self.retire_old_copy(&entry, name)?,
+                ["gone", ..] => {
+                    let left = self.path(&entry.replacen("gone", "left", 1));
+                    if !left.try_exists()? {
+                        if_found(Durable.rename(&self.path(&entry), &left))?;
+                    }
                 }
                 _ => {}
             }
         }
         Ok(())
+    }
+
+    /// Retires the data of a `left@…` entry. At each step, one directory still says where the volume has gone.
+    fn retire_old_copy(&self, entry: &str, name: &str) -> io::Result<()> {
+        let (left, gone) = (self.path(entry), self.path(&entry.replacen("left", "gone", 1)));
+        if std::fs::read_dir(&left)?.next().is_none() {
+            return Ok(());
+        }
+        let fate = if matches!(xattr::get(&left, UNCHECKED), Ok(Some(_))) { Fate::Kept } else { Fate::Released };
+        Durable.create_directory(&gone, 0o700)?;
+        Area::new(&self.folder).retire(&left, name, Kind::Moved, fate)?;
+        Durable.rename(&gone, &left)
     }
 }

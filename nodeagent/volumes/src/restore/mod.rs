@@ -5,11 +5,12 @@ mod writer;
 
 use std::fs::File;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use keelson_copier::{Damage, Fill, Inspection, Lineage, RestoreOptions, Restored, SET_ASIDE, TOP, UNFINISHED};
+use keelson_copier::{Damage, Fill, Inspection, Lineage, RestoreOptions, Restored, TOP, UNFINISHED};
 use keelson_files::Durable;
 use keelson_objects::storage::sized::{Mode, Shape};
+use keelson_volume::retired::{Fate, Kind};
 
 use crate::record;
 use crate::repository::{Snapshot, plain_name};
@@ -20,7 +21,8 @@ use writer::Writer;
 
 pub fn inspect(images: &Images, name: &str, fill: Fill) -> io::Result<Inspection> {
     let is_begun = images.pool.folder.join(UNFINISHED).join(plain_name(name.as_ref())?).join(TOP).exists();
-    let room = Room::new(&images.pool, fill).left(&File::open(images.pool.nearest_directory())?)?;
+    let mut room = Room::new(&images.pool, fill).left(&File::open(images.pool.nearest_directory())?)?;
+    room.bytes += images.pool.retirement().reclaimable_bytes()?;
     let copy = images.copy_directory(name)?;
     let is_image = copy.as_ref().is_some_and(|copy| copy.parent() != Some(&images.pool.folder));
     Ok(Inspection {
@@ -102,26 +104,11 @@ impl Restore<'_> {
         }
     }
 
-    /// Sets the directory and the image of this name aside if that is asked for, and returns their new paths.
+    /// Retires the directory and the image of this name if that is asked for, and returns their IDs.
     fn displace(&self) -> io::Result<Vec<String>> {
-        let mut paths = Vec::new();
-        while self.options.displaces
-            && let Some(copy) = self.images.copy_directory(self.name)?
-        {
-            let aside = self.path_aside(&copy)?;
-            if copy.parent() == Some(&self.images.pool.folder) {
-                Durable.rename(&copy, &aside)?;
-            } else {
-                self.images.detach_to(self.name, &aside)?;
-            }
-            paths.push(aside.display().to_string());
+        if !self.options.displaces {
+            return Ok(Vec::new());
         }
-        Ok(paths)
-    }
-
-    fn path_aside(&self, copy: &Path) -> io::Result<PathBuf> {
-        let parent = copy.with_file_name(SET_ASIDE);
-        Durable.create_directory(&parent, 0o700)?;
-        Ok(parent.join(format!("{}.{}", self.name, jiff::Timestamp::now().strftime("%Y%m%dT%H%M%S%.3fZ"))))
+        self.images.retire_volume(self.name, Kind::Displaced, Fate::Kept)
     }
 }

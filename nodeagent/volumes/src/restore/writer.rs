@@ -170,7 +170,7 @@ impl<'a> Writer<'a> {
             NodeType::File => {
                 let (file, mut length) = (File::create_new(path)?, 0);
                 for id in node.content.iter().flatten() {
-                    self.room.map_or(Ok(()), |room| room.require(&file))?;
+                    self.room.as_ref().map_or(Ok(()), |room| room.require(&file))?;
                     length += write_blob(&file, length, &self.snapshot.data(*id)?)?;
                 }
                 file.set_len(length)?;

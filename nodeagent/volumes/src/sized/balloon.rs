@@ -8,7 +8,8 @@ use std::fs::File;
 use std::io;
 use std::path::Path;
 
-use super::{extents, xfs};
+use super::xfs;
+use crate::extents;
 
 pub const NAME: &str = ".balloon";
 const STEP_BYTES: u64 = 1 << 20;

@@ -1,28 +1,33 @@
-//! Creates, mounts, grows, rolls back and removes the images in a pool. Each step can be repeated.
+//! Creates, mounts, grows, rolls back and retires the images in a pool. Each step can be repeated.
 
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 use keelson_copier::TOP;
 use keelson_files::{Durable, sync_file_system};
 use keelson_objects::storage::sized::{MOUNTS, Mode, Shape, relative_path};
+use keelson_volume::retired::{Fate, Kind, Owner};
 use serde::{Deserialize, Serialize};
 use xattr::FileExt as _;
 
 use super::attachment::Attachment;
-use super::extents;
-use super::pool::{self, Pool, file_name, image_in, lock, names_in};
+use super::loop_device::LoopDevice;
+use super::pool::{Pool, STANDBYS};
 use super::xfs::{self, Mount};
+use crate::extents;
+use crate::image_files::{self, file_name, image_in, lock, names_in};
 use crate::record;
 use crate::repository::plain_name;
-use crate::untrusted::{if_found, remove_tree};
+use crate::retired::{Area, owner};
+use crate::untrusted::if_found;
 
 const SNAPSHOTS: &str = ".snapshots";
 const CONVERTED: &str = ".converted";
 const BASELINES: &str = ".baselines";
-/// The directory beside the pool that holds the old directories of converted volumes, until they are erased.
-const TRASH: &str = "trash";
+/// The kernel frees a device a moment after its last mount has gone.
+const DETACH_TIMEOUT: Duration = Duration::from_secs(10);
 /// The attribute of an image that has the ID of its last rollback.
 const ROLLBACK: &str = "user.keelson.rollback";
 /// The attribute of a volume's image that has the generation at which it ceased to be a standby's copy.
@@ -58,7 +63,7 @@ impl Images {
             Slot::Volume(name) => ("", name),
             Slot::Snapshot(id) => (SNAPSHOTS, id),
             Slot::Converted(name) => (CONVERTED, name),
-            Slot::Standby(name) => (pool::STANDBYS, name),
+            Slot::Standby(name) => (STANDBYS, name),
             Slot::Baseline(name) => (BASELINES, name),
         };
         let Ok(name) = plain_name(name.as_ref()) else { return Ok(None) };
@@ -117,19 +122,30 @@ impl Images {
         if self.has_volume(name)? { self.directory(&Slot::Volume(name.to_owned())) } else { Ok(None) }
     }
 
-    /// Fails if the volume has an image with a file system that does not mount.
+    /// Notes whose data a volume's copy is, if the node has one.
+    pub fn note_owner(&self, name: &str, owner: &Owner) -> io::Result<()> {
+        self.copy_directory(name).map(|copy| copy.iter().for_each(|directory| owner::write(directory, owner)))
+    }
+
+    /// Fails if the volume has an image with a file system that does not mount, with `InvalidData` if that is damaged.
     pub(crate) fn check_mount(&self, name: &str) -> io::Result<()> {
         let _lock = self.lock(name)?;
         let Some((image, Mode::Filesystem)) = self.find(&Slot::Volume(name.to_owned()))? else { return Ok(()) };
-        let mount = Mount::new(&image)?;
+        if self.attachment(name).serves(&image)? {
+            return Ok(());
+        }
+        // The volume may be attached before this mount's device has gone, and then goes on with that.
+        let untimed = xfs::reopen_without_times(&self.pool.create()?, &image);
+        let mount = Mount::new(untimed.as_ref().unwrap_or(&image))?;
         std::fs::read_dir(mount.path().join(TOP))?.next().transpose().map(drop)
     }
 
     /// Links a draft into a slot, durably. Fails if the slot has an image.
     pub(crate) fn publish(&self, draft: &File, slot: &Slot, mode: Mode) -> io::Result<()> {
         let directory = self.directory(slot)?.ok_or(io::ErrorKind::NotFound)?;
+        Area::new(&self.pool.create()?).create()?;
         Durable.create_directory(&directory, 0o700)?;
-        pool::link(draft, &directory.join(file_name(mode)))
+        image_files::link(draft, &directory.join(file_name(mode)))
     }
 
     /// Creates an empty volume. The caller knows that it has had no data.
@@ -176,20 +192,20 @@ impl Images {
     /// Returns a draft that shares a snapshot's blocks, and is long enough for `shape`.
     fn copy(&self, snapshot: &str, shape: Shape) -> io::Result<File> {
         let source = self.open(&Slot::Snapshot(snapshot.to_owned()), shape.mode)?;
-        let (copy, length) = (pool::draft(&self.pool.create()?)?, source.metadata()?.len());
+        let (copy, length) = (image_files::draft(&self.pool.create()?)?, source.metadata()?.len());
         extents::share(&source, &copy, 0..length)?;
         copy.set_len(length.max(shape.image_bytes())).map(|()| copy)
     }
 
-    /// Gives a volume the content of a snapshot, unless that was done under this ID. No pod may have the volume.
+    /// Gives a volume the content of a snapshot, unless that was done under this ID, and retires its present content. No pod may have
+    /// the volume.
     pub fn roll_back(&self, name: &str, shape: Shape, snapshot: &str, id: &str) -> io::Result<()> {
         let (_lock, root) = (self.lock(name)?, self.pool.create()?);
         let present = self.open(&Slot::Volume(name.to_owned()), shape.mode)?;
         if present.get_xattr(ROLLBACK)?.as_deref() == Some(id.as_bytes()) {
             return Ok(());
         }
-        // The copy takes over the space that the present image has or is promised, so a rollback works on a full disk.
-        let (_room, copy, temporary) = (lock(&root)?, self.copy(snapshot, shape)?, root.join(".rollback"));
+        let (room, copy, temporary) = (lock(&root)?, self.copy(snapshot, shape)?, root.join(".rollback"));
         if copy.metadata()?.len() > present.metadata()?.len() {
             return Err(io::Error::other("the snapshot is larger than the volume: raise the claim's request first"));
         }
@@ -197,10 +213,15 @@ impl Images {
         copy.set_xattr(ROLLBACK, id.as_bytes())?;
         present.get_xattr(GENERATION)?.map_or(Ok(()), |generation| copy.set_xattr(GENERATION, &generation))?;
         Durable.remove(&temporary)?;
-        pool::link(&copy, &temporary)?;
+        image_files::link(&copy, &temporary)?;
         self.attachment(name).detach(Some(&present))?;
+        Area::new(&root).retire_reflink(&root.join(name), name, Kind::BeforeRollback, Fate::Released)?;
         Durable.rename(&temporary, &root.join(name).join(file_name(shape.mode)))?;
-        present.set_len(0)
+        present.set_len(0)?;
+        drop(room);
+        // If the pool has no room for both, the retired copy gives way. So a rollback works on a full disk.
+        let _ = self.pool.make_room(0);
+        Ok(())
     }
 
     /// Makes a volume appear at its path. Returns false if the node has no image of it.
@@ -242,13 +263,28 @@ impl Images {
         self.attachment(name).detach(image.as_ref().map(|(image, _)| image))
     }
 
-    /// Removes a volume's path and renames its directory, so that it cannot be attached again. No pod may have the volume.
-    pub(crate) fn detach_to(&self, name: &str, target: &Path) -> io::Result<()> {
+    /// Like [`Images::detach`], but fails unless the image's device goes, as it does not while another mount has the file system.
+    pub fn detach_wholly(&self, name: &str) -> io::Result<()> {
+        self.detach(name)?;
+        let (image, _) = self.find(&Slot::Volume(name.to_owned()))?.ok_or(io::ErrorKind::NotFound)?;
+        let deadline = Instant::now() + DETACH_TIMEOUT;
+        while LoopDevice::find(&image)?.is_some() {
+            if deadline < Instant::now() {
+                return Err(io::Error::other("another process still has the volume mounted"));
+            }
+            std::thread::sleep(DETACH_TIMEOUT / 100);
+        }
+        Ok(())
+    }
+
+    /// Removes a volume's path, and has `rename` take its directory away, so that it cannot be attached again. No pod may have the
+    /// volume.
+    pub(crate) fn detach_and<T>(&self, name: &str, rename: impl FnOnce(&Path) -> io::Result<T>) -> io::Result<T> {
         let _lock = self.lock(name)?;
         let (image, _) = self.find(&Slot::Volume(name.to_owned()))?.ok_or(io::ErrorKind::NotFound)?;
         self.attachment(name).detach(Some(&image))?;
-        pool::sync(&image)?;
-        Durable.rename(&self.pool.create()?.join(name), target)
+        image_files::sync(&image)?;
+        rename(&self.pool.create()?.join(name))
     }
 
     /// Grows a volume that is attached, also while pods use it.
@@ -261,24 +297,8 @@ impl Images {
             extents::allocate(&image, present..shape.image_bytes())?;
         }
         // XFS does not mount from an image that a power cut has made shorter than itself.
-        keelson_files::sync(&xfs::descriptor_path(&image))?;
+        keelson_files::sync(&image_files::descriptor_path(&image))?;
         self.attachment(name).resize(present.max(shape.image_bytes()))
-    }
-
-    /// Removes an image if it exists. Its room is back on the disk when this returns.
-    pub fn remove(&self, slot: &Slot) -> io::Result<()> {
-        let (Some(directory), Some((image, _))) = (self.directory(slot)?, self.find(slot)?) else { return Ok(()) };
-        let _lock = lock(&directory)?;
-        if let Slot::Volume(name) = slot {
-            self.attachment(name).detach(Some(&image))?;
-        }
-        // The pool's lock keeps a snapshot from being emptied while it is being copied.
-        let room = lock(&self.pool.create()?)?;
-        Durable.remove(&directory)?;
-        // Truncate the image, because XFS would free its blocks only some time after the last close.
-        image.set_len(0)?;
-        drop(room);
-        self.pool.trim().map(drop)
     }
 
     /// Returns the volumes whose file system or pool has shut down, which have to be detached and attached again.
@@ -323,24 +343,14 @@ impl Images {
         Ok(names)
     }
 
-    /// Puts a volume's converted copy in the place of its directory, if that is yet to be done. The directory goes first, so that
+    /// Puts a volume's converted copy in the place of its directory, if that is yet to be done. The directory is retired first, so that
     /// objects that are restored from before the conversion never find it.
     pub fn finish_conversion(&self, name: &str) -> io::Result<()> {
         let Some(copy) = self.directory(&Slot::Converted(name.to_owned()))?.filter(|copy| copy.exists()) else {
             return Ok(());
         };
-        let trash = self.pool.path(TRASH);
-        Durable.create_directory(&trash, 0o700)?;
-        if_found(Durable.rename(&self.pool.folder.join(name), &trash.join(name)))?;
+        // The conversion has read all of the image back.
+        Area::new(&self.pool.folder).retire(&self.pool.folder.join(name), name, Kind::Converted, Fate::Released)?;
         if_found(Durable.rename(&copy, &self.pool.create()?.join(name))).map(drop)
-    }
-
-    /// Returns the volumes whose directories [`Images::empty_trash`] has yet to erase.
-    pub fn trash(&self) -> io::Result<Vec<String>> {
-        names_in(&self.pool.path(TRASH))
-    }
-
-    pub fn empty_trash(&self, name: &str) -> io::Result<()> {
-        remove_tree(&self.pool.path(TRASH).join(name))
     }
 }

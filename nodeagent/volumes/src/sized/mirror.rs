@@ -17,12 +17,13 @@ use keelson_objects::storage::sized::Mode;
 use parking_lot::Mutex;
 
 use super::attachment::Attachment;
-use super::extents::{self, Extent};
 use super::images::{Images, Slot};
-use super::pool::{self, Pool};
+use super::pool::Pool;
 use super::xfs::Mount;
 use crate::agent::while_paused;
+use crate::extents::{self, Extent};
 use crate::freezer::require_before;
+use crate::image_files;
 
 const MAX_LIVE_ROUNDS: usize = 6;
 const SHORT_ROUND: Duration = Duration::from_millis(50);
@@ -43,15 +44,10 @@ impl Mirror {
     pub fn new(images: &Images, name: &str) -> io::Result<Mirror> {
         let found = images.find(&Slot::Volume(name.to_owned()))?;
         let (image, mode) = found.ok_or_else(|| io::Error::other(format!("{name} has no image on this node")))?;
-        let (pool, copy) = (images.pool.clone(), pool::draft(&images.pool.create()?)?);
-        let (mirror, mut own) =
-            (Mirror { pool, attachment: images.attachment(name), mode, image, copy, changes: None }, 0);
+        let (pool, copy) = (images.pool.clone(), image_files::draft(&images.pool.create()?)?);
+        let mirror = Mirror { pool, attachment: images.attachment(name), mode, image, copy, changes: None };
         mirror.flush()?;
-        for window in mirror.windows()? {
-            let unshared = extents::written(&mirror.image, window)?.into_iter().filter(|extent| !extent.is_shared);
-            own += unshared.map(|extent| extent.range.end - extent.range.start).sum::<u64>();
-        }
-        let _room = mirror.pool.make_room(own)?;
+        let _room = mirror.pool.make_room(extents::unshared_bytes(&mirror.image)?)?;
         mirror.catch_up().map(|_| mirror)
     }
 
@@ -71,6 +67,10 @@ impl Mirror {
             }
             touches
         });
+    }
+
+    pub fn has_changes(&self) -> bool {
+        self.changes.as_ref().is_some_and(|changes| !changes.lock().is_empty())
     }
 
     pub fn take_changes(&self) -> Vec<Range<u64>> {
@@ -118,6 +118,11 @@ impl Mirror {
         }
         // A file system that has grown meanwhile would be longer than its copy.
         Ok(has_differed || self.windows()? != windows)
+    }
+
+    /// Runs one round, and returns true if the image has not changed since the last.
+    pub fn equals_image(&self) -> io::Result<bool> {
+        is_settled(std::slice::from_ref(self))
     }
 
     /// Makes the copy what a power cut would leave of the image now, without a pause. Returns false if that might take longer than `limit`.

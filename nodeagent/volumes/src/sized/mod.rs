@@ -6,12 +6,12 @@
 
 mod attachment;
 mod balloon;
-pub(crate) mod extents;
 mod images;
 mod loop_device;
 pub(crate) mod mirror;
 mod mtimes;
 pub(crate) mod pool;
+mod removal;
 pub mod snapshots;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -21,4 +21,5 @@ pub(crate) use images::{GENERATION, with_slack};
 pub use images::{Images, Slot};
 pub use mtimes::Mtimes;
 pub use pool::{Pool, Reserve, Usage};
+pub use removal::{Deletion, Scratch};
 pub use xfs::find_mkfs;

@@ -10,7 +10,7 @@ use std::time::SystemTime;
 use keelson_objects::storage::sized::{MOUNTS, Mode};
 
 use super::images::{Images, Slot};
-use super::pool::names_in;
+use crate::image_files::names_in;
 
 /// For each mounted volume, the sectors that its device had written when its image was last touched.
 #[derive(Default)]

@@ -4,23 +4,22 @@
 //! preallocated, and the pool keeps space for each volume to overwrite all that it shares with snapshots and clones.
 
 use std::collections::HashMap;
-use std::fs::{self, File};
+use std::fs::File;
 use std::io;
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use bytesize::ByteSize;
 use keelson_files::Durable;
-use keelson_objects::storage::sized::{DIRECTORY, Mode};
-use nix::fcntl::{AT_FDCWD, AtFlags};
+use keelson_objects::storage::sized::DIRECTORY;
 use nix::unistd::AccessFlags;
 use serde::{Deserialize, Serialize};
 
 use super::balloon::{self, Balloon};
-use super::extents;
 use super::xfs::{self, Mount};
+use crate::extents;
+use crate::image_files::{draft, image_in, link, lock, names_in, open};
 use crate::kernel::Disk;
-use crate::untrusted::if_found;
+use crate::retired::Retirement;
 
 /// The directory in a pool that has a directory for each standby copy.
 pub const STANDBYS: &str = ".standby";
@@ -56,7 +55,7 @@ pub struct Pool {
 
 #[derive(Debug, Default)]
 pub struct Usage {
-    /// The bytes that further images may take.
+    /// The bytes that further images may take, including those of retired copies that give way.
     pub room: u64,
     /// The bytes that look free on the disk, but that volumes need for their writes.
     pub promised: u64,
@@ -64,67 +63,6 @@ pub struct Usage {
     pub lengths: HashMap<String, u64>,
     /// The lengths of all standby copies together.
     pub standby_bytes: u64,
-}
-
-/// Returns the file name of an image of this mode. The name tells the mode, so that bytes which a pod has written to a block device
-/// are never mounted.
-pub fn file_name(mode: Mode) -> &'static str {
-    match mode {
-        Mode::Filesystem => "filesystem",
-        Mode::Block => "block",
-    }
-}
-
-/// Opens a regular file for reading and writing. Another node may have sent something else under an image's name.
-pub fn open(path: &Path) -> io::Result<File> {
-    if !path.symlink_metadata()?.is_file() {
-        return Err(io::Error::other(format!("{} is not a regular file", path.display())));
-    }
-    File::options().read(true).write(true).open(path)
-}
-
-/// Opens the image that a directory has, if any.
-pub fn image_in(directory: &Path) -> io::Result<Option<(File, Mode)>> {
-    for mode in [Mode::Filesystem, Mode::Block] {
-        if let Some(image) = if_found(open(&directory.join(file_name(mode))))? {
-            return Ok(Some((image, mode)));
-        }
-    }
-    Ok(None)
-}
-
-/// Creates a file without a name on the file system of a directory.
-pub fn draft(directory: &Path) -> io::Result<File> {
-    File::options().read(true).write(true).mode(0o600).custom_flags(libc::O_TMPFILE).open(directory)
-}
-
-/// Gives a draft a name that does not exist yet, durably.
-pub fn link(draft: &File, path: &Path) -> io::Result<()> {
-    draft.sync_all()?;
-    nix::unistd::linkat(AT_FDCWD, &xfs::descriptor_path(draft), AT_FDCWD, path, AtFlags::AT_SYMLINK_FOLLOW)?;
-    // Sync the file again, because ext4 without a journal writes the new link count only with the file.
-    draft.sync_all()?;
-    keelson_files::sync(path.parent().unwrap_or(path))
-}
-
-/// Makes the content and the attributes of a file in a pool durable.
-pub fn sync(file: &File) -> io::Result<()> {
-    file.sync_all()
-}
-
-/// Locks a directory against other threads and processes, until the file is dropped.
-pub fn lock(directory: &Path) -> io::Result<File> {
-    let file = File::open(directory)?;
-    file.lock().map(|()| file)
-}
-
-/// Lists a directory, which may be missing, without its hidden entries.
-pub fn names_in(directory: &Path) -> io::Result<Vec<String>> {
-    let mut names = Vec::new();
-    for entry in if_found(fs::read_dir(directory))?.into_iter().flatten() {
-        names.extend(entry?.file_name().into_string().ok().filter(|name| !name.starts_with('.')));
-    }
-    Ok(names)
 }
 
 impl Pool {
@@ -196,13 +134,45 @@ impl Pool {
         }
     }
 
+    /// Returns the node's retired copies. Those in a pool that does not mount are left out, so that it does not hold up the directories.
+    pub fn retirement(&self) -> Retirement {
+        Retirement::new(self.folder.clone(), self.root().ok().flatten())
+    }
+
+    /// Frees a retired copy for a directory, which needs the room on the disk itself. Returns false if none can make up for `shortage`.
+    pub(crate) fn give_way_on_disk(&self, shortage: u64) -> io::Result<bool> {
+        let has_freed = self.retirement().give_way_to(shortage)?;
+        if has_freed {
+            // A pool that cannot be trimmed only yields no room.
+            let _ = self.trim();
+        }
+        Ok(has_freed)
+    }
+
     fn balloon<'a>(&self, root: &'a Path) -> io::Result<Balloon<'a>> {
         Balloon::open(open(&self.path(FILE))?, root)
     }
 
     /// Makes sure that the pool has space for this many more bytes, or fails. The caller may allocate them until it drops the
-    /// returned lock.
+    /// returned lock. Retired copies that would go anyway give way.
     pub(crate) fn make_room(&self, bytes: u64) -> io::Result<File> {
+        let root = self.create()?;
+        let lock = lock(&root)?;
+        loop {
+            let needed = survey(&root)?.promised.saturating_add(bytes);
+            let error = match self.fit(&root, needed) {
+                Err(error) if error.kind() == io::ErrorKind::StorageFull => error,
+                outcome => return outcome.map(|()| lock),
+            };
+            let in_file = if root.ends_with(NATIVE) { 0 } else { free_at(&root)? };
+            if !self.retirement().give_way_to(needed.saturating_sub(in_file + self.room_on_disk()?))? {
+                return Err(io::Error::new(error.kind(), format!("{error}{}", self.retirement().advice())));
+            }
+        }
+    }
+
+    /// Like [`Pool::make_room`], for what is not worth freeing a retired copy.
+    pub(crate) fn make_spare_room(&self, bytes: u64) -> io::Result<File> {
         let root = self.create()?;
         let lock = lock(&root)?;
         self.fit(&root, survey(&root)?.promised.saturating_add(bytes)).map(|()| lock)
@@ -255,7 +225,9 @@ impl Pool {
     /// Gives back the space that the pool no longer needs, and returns the pool's usage. This reads the extents of all images.
     pub fn trim(&self) -> io::Result<Usage> {
         // The pool's metadata and slack grow with what is in it.
-        let usable = |overhead: u64| self.room_on_disk().map(|room| room.saturating_sub(overhead) / 64 * 63);
+        let reclaimable = self.retirement().reclaimable_bytes()?;
+        let usable =
+            |overhead: u64| self.room_on_disk().map(|room| (room + reclaimable).saturating_sub(overhead) / 64 * 63);
         let Some(root) = self.root()? else { return Ok(Usage { room: usable(EMPTY_POOL_BYTES)?, ..Usage::default() }) };
         let _lock = lock(&root)?;
         let mut usage = survey(&root)?;

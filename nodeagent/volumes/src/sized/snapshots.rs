@@ -58,11 +58,11 @@ pub(crate) fn serve(images: &Images, peer: UnixStream, agent: &UnixStream) -> io
     frame::write(&peer, &reply, &[])
 }
 
-/// Takes snapshots of one point in time. Snapshots that an interrupted attempt has left are replaced, because they are of another
+/// Takes snapshots of one point in time. Snapshots that an interrupted attempt has left are retired, because they are of another
 /// time.
 pub(super) fn take(images: &Images, agent: &UnixStream, orders: &[Order]) -> io::Result<Duration> {
     let slot = |order: &Order| Slot::Snapshot(order.id.clone());
-    orders.iter().try_for_each(|order| images.remove(&slot(order)))?;
+    orders.iter().try_for_each(|order| images.retire_snapshot(&order.id, None))?;
     ask::<()>(agent, &Request::Hold(orders.iter().map(|order| order.volume.clone()).collect()))?;
     let mirrors = orders.iter().map(|order| Mirror::new(images, &order.volume)).collect::<io::Result<Vec<_>>>()?;
     mirror::approach(&mirrors)?;

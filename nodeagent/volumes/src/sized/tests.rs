@@ -16,13 +16,14 @@ use serde_json::json;
 
 use super::mirror::Mirror;
 use super::snapshots::{self, Order};
-use super::{Images, Mtimes, Pool, Slot, extents, xfs};
+use super::{Images, Mtimes, Pool, Slot, xfs};
 use crate::agent::Request;
+use crate::extents;
 use crate::kernel::Disk;
 use crate::moves::{self, Command, Notice, Role, Transit};
 
 const MIB: u64 = 1 << 20;
-const SMALL: Shape = Shape { mode: Mode::Filesystem, capacity: 250 * MIB };
+pub const SMALL: Shape = Shape { mode: Mode::Filesystem, capacity: 250 * MIB };
 pub const BLOCK: Shape = Shape { mode: Mode::Block, capacity: 8 * MIB };
 const FILL_DISK: &str =
     "for size in 256M 16M 1M 64K 4K; do while fallocate -l $size disk/filler$((n += 1)); do :; done; done";
@@ -51,7 +52,7 @@ impl Node {
         String::from_utf8_lossy(&output.stdout).trim().to_owned()
     }
 
-    fn create(&self, name: &str, shape: Shape) -> io::Result<()> {
+    pub fn create(&self, name: &str, shape: Shape) -> io::Result<()> {
         self.images.create(name, shape)?;
         self.images.attach(name, shape.mode).map(drop)
     }
@@ -61,7 +62,7 @@ impl Node {
     }
 
     /// Takes the snapshot `s` of `v`, which has no pods. The script runs just before their pause.
-    fn snapshot(&self, script: &str) -> io::Result<()> {
+    pub fn snapshot(&self, script: &str) -> io::Result<()> {
         let (agent, to_agent) = UnixStream::pair()?;
         std::thread::scope(move |scope| {
             scope.spawn(move || {
@@ -105,7 +106,7 @@ fn a_volume_holds_its_capacity_grows_and_gives_its_room_back() -> io::Result<()>
             node.create("w", Shape { capacity: 900 * MIB, ..SMALL }).unwrap_err().kind(),
             io::ErrorKind::StorageFull
         );
-        node.images.remove(&Slot::Volume("v".into()))?;
+        node.images.erase_now(&Slot::Volume("v".into()))?;
         assert!(node.free_mib() + 70 > before, "{} of {before} MiB are free", node.free_mib());
         Ok(())
     })
@@ -130,7 +131,7 @@ fn a_snapshot_is_cloned_beside_its_source_and_rolled_back_to_once() -> io::Resul
         node.create("v", SMALL)?;
         node.shell("echo early >$v/a");
         node.snapshot("echo unsynced >>$v/a")?;
-        node.images.remove(&Slot::Snapshot("../v".into()))?;
+        node.images.erase_now(&Slot::Snapshot("../v".into()))?;
         node.shell("echo late >>$v/a");
         node.images.create_from("w", Shape { capacity: 400 * MIB, ..SMALL }, "s")?;
         node.images.attach("w", Mode::Filesystem)?;
@@ -269,7 +270,7 @@ fn any_changes_of_an_image_arrive_with_and_without_room_for_a_mirror() -> io::Re
         transit.activate("v", 1)?;
         let sum = "md5sum disk/volumes/.sized/images/v/block";
         assert_eq!(target.shell(sum), source.shell(sum));
-        target.images.remove(&Slot::Volume("v".into()))?;
+        target.images.erase_now(&Slot::Volume("v".into()))?;
     }
     Ok(())
 }

@@ -14,6 +14,7 @@ use nix::errno::Errno;
 use nix::mount::{MntFlags, umount2};
 
 use super::loop_device::{LoopDevice, SECTOR_BYTES};
+use crate::image_files::descriptor_path;
 use crate::kernel::Disk;
 use crate::untrusted::if_found;
 
@@ -77,10 +78,14 @@ impl Mount {
         let mount =
             Mount::of_device(&CString::new(device.path.as_os_str().as_bytes())?).map_err(|errno| match errno {
                 Errno::ENODEV => io::Error::other("the kernel has no XFS: install its modules"),
-                _ => io::Error::other(format!(
-                    "cannot mount the image, which stays as it is: {}; see `dmesg` on its node",
-                    errno.desc()
-                )),
+                _ => {
+                    // XFS returns these for a wrong magic number, corrupt metadata and a wrong checksum (xfs_linux.h).
+                    let is_damaged = [Errno::EINVAL, Errno::EUCLEAN, Errno::EBADMSG].contains(&errno);
+                    let kind = if is_damaged { io::ErrorKind::InvalidData } else { io::ErrorKind::Other };
+                    let why = errno.desc();
+                    let why = format!("cannot mount the image, which stays as it is: {why}; see `dmesg` on its node");
+                    io::Error::new(kind, why)
+                }
             })?;
         match mount.path().metadata() {
             Ok(_) => Ok(mount),
@@ -137,10 +142,6 @@ impl Mount {
 /// Returns how many bytes can surely be allocated on the XFS that has this file.
 pub fn free_bytes(file: &File) -> io::Result<u64> {
     Ok(Disk::of(file)?.free.saturating_sub(RESERVED_BYTES))
-}
-
-pub fn descriptor_path(file: &impl std::os::fd::AsRawFd) -> PathBuf {
-    format!("/proc/self/fd/{}", file.as_raw_fd()).into()
 }
 
 /// Unmounts and removes a mount point. The removal also ends its copies in the namespaces of pods that have the host's root.

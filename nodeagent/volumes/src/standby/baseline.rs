@@ -13,14 +13,16 @@ use keelson_volume::replica::Version;
 use serde::{Deserialize, Serialize};
 use xattr::FileExt as _;
 
+use crate::extents;
+use crate::image_files;
 use crate::sized::mirror::Mirror;
-use crate::sized::{Images, Slot, extents, pool};
+use crate::sized::{Images, Scratch, Slot};
 
 /// The attribute of a baseline that has its [`Origin`].
 const ORIGIN: &str = "user.keelson.baseline";
 
 /// An image's inode and time of birth.
-type Identity = (u64, SystemTime);
+pub type Identity = (u64, SystemTime);
 
 #[derive(Serialize, Deserialize)]
 struct Origin {
@@ -31,7 +33,7 @@ struct Origin {
     version: Version,
 }
 
-fn identity(image: &File) -> io::Result<Identity> {
+pub fn identity(image: &File) -> io::Result<Identity> {
     image.metadata().and_then(|image| Ok((image.ino(), image.created()?)))
 }
 
@@ -48,8 +50,8 @@ pub fn advance(images: &Images, name: &str, mirror: &Mirror, version: Version) -
     let (baseline, earlier) = match find(images, name, mirror)? {
         Some(found) => found,
         None => {
-            let (slot, empty) = (Slot::Baseline(name.to_owned()), pool::draft(&images.pool.create()?)?);
-            images.remove(&slot)?;
+            let (slot, empty) = (Slot::Baseline(name.to_owned()), image_files::draft(&images.pool.create()?)?);
+            images.discard(Scratch::Baseline(name))?;
             images.publish(&empty, &slot, mirror.mode)?;
             (empty, version)
         }

@@ -8,12 +8,16 @@ use std::path::PathBuf;
 use keelson_files::Durable;
 use keelson_volume::Volume;
 use keelson_volume::replica::{self, Holding, Record};
-use keelson_volume::standby::{Failover, Verdict};
+use keelson_volume::retired::{Fate, Kind, Owner};
+use keelson_volume::standby::{Checks, Failover, GivenUp, Verdict};
 use xattr::FileExt as _;
 
 use super::journal::{self, read_record, write_record};
+use super::sums::Sums;
 use super::versions::generation_of;
-use crate::sized::pool::{self, STANDBYS};
+use crate::image_files;
+use crate::retired::{Area, owner};
+use crate::sized::pool::STANDBYS;
 use crate::sized::{GENERATION, Images, Slot};
 use crate::untrusted::if_found;
 
@@ -30,15 +34,15 @@ impl Copies<'_> {
     /// Lists the volumes of which there is a copy. Returns `None` if the node has never been in a pair.
     pub fn names(self) -> io::Result<Option<Vec<String>>> {
         let directory = self.0.pool.root()?.map(|root| root.join(STANDBYS)).filter(|directory| directory.exists());
-        directory.map(|directory| pool::names_in(&directory)).transpose()
+        directory.map(|directory| image_files::names_in(&directory)).transpose()
     }
 
     pub(super) fn lock(self, name: &str) -> io::Result<Locked> {
         self.0.pool.create()?;
         let directory = self.0.directory(&Slot::Standby(name.to_owned()))?.ok_or(io::ErrorKind::InvalidInput)?;
         Durable.create_directory(&directory, 0o700)?;
-        let lock = pool::lock(&directory)?;
-        // The lock's earlier holder may have activated or erased the copy.
+        let lock = image_files::lock(&directory)?;
+        // The lock's earlier holder may have activated or retired the copy.
         if directory.metadata()?.ino() != lock.metadata()?.ino() {
             return Err(io::ErrorKind::NotFound.into());
         }
@@ -55,6 +59,20 @@ impl Copies<'_> {
         let image = self.0.find(&Slot::Volume(name.to_owned()))?;
         let image_generation = image.map(|(image, _)| generation_of(&image)).transpose()?;
         Ok(Holding { record: self.whole(name)?.map(|(_, record)| record), proof: None, image_generation })
+    }
+
+    /// Notes whose data a copy is.
+    pub fn note_owner(self, name: &str, claim: &Owner) -> io::Result<()> {
+        self.0.directory(&Slot::Standby(name.to_owned()))?.inspect(|directory| owner::write(directory, claim));
+        Ok(())
+    }
+
+    pub fn checks(self, name: &str) -> io::Result<Checks> {
+        let slot = Slot::Standby(name.to_owned());
+        let Some((directory, (image, _))) = self.0.directory(&slot)?.zip(self.0.find(&slot)?) else {
+            return Ok(Checks::default());
+        };
+        Ok(Sums::find(&directory, &image)?.map(|sums| sums.state.checks).unwrap_or_default())
     }
 
     /// Waits for the end of the group's session, decides on a failover, and seals the copies if it may happen.
@@ -89,19 +107,37 @@ impl Copies<'_> {
         let (Some(locked), Some((image, _))) = (if_found(self.lock(name))?, chosen()?) else { return Ok(()) };
         image.set_len(image.metadata()?.len().max(length))?;
         image.set_xattr(GENERATION, volume.generation().to_string().as_bytes())?;
-        pool::sync(&image)?;
+        image_files::sync(&image)?;
+        self.forget_checks(&locked, name)?;
         Durable.rename(&locked.directory, &self.0.pool.create()?.join(name))
     }
 
-    /// Erases a copy that no volume asks for, unless it may be the only one.
-    pub fn erase(self, name: &str) -> io::Result<()> {
-        let locked = self.lock(name)?;
-        if replica::may_erase(&self.holding(name)?) {
-            let image = pool::image_in(&locked.directory)?;
-            Durable.remove(&locked.directory)?;
-            // Truncate the image, because XFS would free its blocks only some time after the last close.
-            image.map_or(Ok(()), |(image, _)| image.set_len(0))?;
+    fn forget_checks(self, locked: &Locked, name: &str) -> io::Result<()> {
+        Sums::forget(&locked.directory)?;
+        self.0.pool.retirement().release_checked(name, None)
+    }
+
+    /// Retires a copy that no volume asks for. `given_up` is what the volume says, if this node can read it.
+    pub fn retire(self, name: &str, given_up: Option<&GivenUp>) -> io::Result<()> {
+        let (locked, holding) = (self.lock(name)?, self.holding(name)?);
+        if !replica::may_retire(&holding) {
+            return Ok(());
         }
-        Ok(())
+        self.forget_checks(&locked, name)?;
+        if image_files::image_in(&locked.directory)?.is_none() {
+            return std::fs::remove_dir(&locked.directory);
+        }
+        let (kind, fate) = match &holding.record {
+            Some(record) => (Kind::Standby, replica::fate(record, given_up)),
+            None => (Kind::Unfinished, Fate::Released),
+        };
+        Area::new(&self.0.pool.create()?).retire(&locked.directory, name, kind, fate).map(drop)
+    }
+
+    /// Retires a reflink of a whole copy that other data is about to replace. The copy is incomplete afterwards.
+    pub(super) fn retire_reflink(self, locked: &Locked, name: &str) -> io::Result<()> {
+        let Some((image, _)) = self.whole(name)? else { return Ok(()) };
+        Area::new(&self.0.pool.create()?).retire_reflink(&locked.directory, name, Kind::Standby, Fate::Kept)?;
+        write_record(&image, None)
     }
 }

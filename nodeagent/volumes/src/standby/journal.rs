@@ -15,9 +15,11 @@ use keelson_volume::replica::Record;
 use xattr::FileExt as _;
 
 use super::protocol::{FRAME_BYTES, Piece};
+use super::sums::Sums;
+use crate::image_files;
 use crate::kernel::drop_cache;
 use crate::moves::protocol::Checksummer;
-use crate::sized::pool::{self, Pool};
+use crate::sized::pool::Pool;
 use crate::untrusted::if_found;
 
 /// The attribute of a whole copy that has its [`Record`].
@@ -36,7 +38,7 @@ pub fn read_record(image: &File) -> io::Result<Option<Record>> {
 
 pub fn write_record(image: &File, record: Option<&Record>) -> io::Result<()> {
     image.set_xattr(RECORD, &serde_json::to_vec(&record)?)?;
-    pool::sync(image)
+    image_files::sync(image)
 }
 
 pub struct Journal {
@@ -59,13 +61,13 @@ impl Journal {
     }
 
     pub fn sync(&self) -> io::Result<()> {
-        pool::sync(self.file.get_ref())
+        image_files::sync(self.file.get_ref())
     }
 
     /// Makes the journal durable in a copy's directory.
     pub fn prepare(mut self, directory: &Path) -> io::Result<()> {
         frame::write(&mut self.file, &None::<Piece>, &[])?;
-        pool::link(self.file.get_ref(), &directory.join(JOURNAL))
+        image_files::link(self.file.get_ref(), &directory.join(JOURNAL))
     }
 }
 
@@ -77,13 +79,13 @@ fn commit_file(directory: &Path, instant: u64) -> PathBuf {
 /// when all journals are replayed.
 pub fn commit(directory: &Path, instant: u64) -> io::Result<PathBuf> {
     let path = commit_file(directory, instant);
-    pool::link(&pool::draft(directory)?, &path).map(|()| path)
+    image_files::link(&image_files::draft(directory)?, &path).map(|()| path)
 }
 
 /// Replays or removes the journal of a locked copy, if it has one.
 pub fn recover(directory: &Path) -> io::Result<()> {
     let path = directory.join(JOURNAL);
-    let (Some(journal), Some((image, _))) = (if_found(File::open(&path))?, pool::image_in(directory)?) else {
+    let (Some(journal), Some((image, _))) = (if_found(File::open(&path))?, image_files::image_in(directory)?) else {
         return Durable.remove(&path);
     };
     match replay(directory, BufReader::with_capacity(256 << 10, &journal), &image) {
@@ -104,13 +106,15 @@ fn replay(directory: &Path, mut journal: BufReader<&File>, image: &File) -> io::
     if if_found(keelson_files::sync(&commit))?.is_none() {
         return Ok(());
     }
-    let checksummer = Checksummer::new(&key);
+    let (checksummer, sums) = (Checksummer::new(&key), Sums::find(directory, image)?);
     while let (Some(Piece { offset, checksum }), data) = frame::read(&mut journal)? {
         if checksummer.sum(&data) != checksum {
             return Err(io::Error::other("the disk returns another journal than was written"));
         }
         image.write_all_at(&data, offset)?;
+        sums.iter().try_for_each(|sums| sums.record(offset, &data))?;
     }
+    sums.iter().try_for_each(Sums::sync)?;
     write_record(image, Some(&record))?;
     drop_cache(image)
 }
@@ -118,7 +122,7 @@ fn replay(directory: &Path, mut journal: BufReader<&File>, image: &File) -> io::
 /// Removes the commits that crashes have left among the copies, unless a journal may still need one.
 pub fn sweep(copies: &Path) -> io::Result<()> {
     let entries = if_found(std::fs::read_dir(copies))?.into_iter().flatten().collect::<io::Result<Vec<_>>>()?;
-    for name in pool::names_in(copies)? {
+    for name in image_files::names_in(copies)? {
         if copies.join(name).join(JOURNAL).try_exists()? {
             return Ok(());
         }

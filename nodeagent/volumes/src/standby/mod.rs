@@ -3,14 +3,18 @@
 //! The sender keeps a [mirror](crate::sized::mirror) of each image, and so knows which blocks have changed. That knowledge ends with
 //! its process, so a session begins from the [baseline], or else by comparing checksums. The receiver changes a whole copy only through a journal. A reflink for
 //! each update would take seconds once the image is fragmented.
+//!
+//! Between updates, both ends read their images and compare them. The standby's [checksums](sums) tell which one is damaged.
 
 mod baseline;
 mod copies;
 mod journal;
+mod member;
 mod protocol;
 mod receiver;
-mod retire;
 mod sender;
+mod step_down;
+mod sums;
 #[cfg(test)]
 mod tests;
 mod versions;
@@ -22,8 +26,8 @@ use keelson_copier::frame;
 
 use crate::sized::Images;
 pub use copies::Copies;
-pub use protocol::{Command, Notice, Role};
-pub use retire::{hand_over, set_aside};
+pub use protocol::{Checked, Command, Damaged, Notice, Role};
+pub use step_down::{hand_over, set_aside};
 pub use versions::pin_version;
 
 /// The first argument that makes the agent's binary run as one end of a session.

@@ -1,23 +1,22 @@
 //! Updates a group's copies from what the primary sends. That node is not trusted to stay within them.
 
-use std::fs::File;
 use std::io::{self, BufReader, Read};
-use std::os::unix::fs::FileExt as _;
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
 use jiff::Timestamp;
 use keelson_copier::frame;
-use keelson_files::{Durable, Volatile};
+use keelson_files::Volatile;
 use keelson_objects::storage::sized::Shape;
-use keelson_volume::replica::{self, Grant, Proof, Record, Rejection, Version};
+use keelson_volume::replica::{Grant, Proof, Version};
 
-use super::copies::{Copies, Locked};
 use super::journal::{self, Journal};
-use super::protocol::{COMPARED_BYTES, Image, Message, checksums};
+use super::member::Member;
+use super::protocol::{COMPARED_BYTES, Message, Welcome, checksums};
 use crate::kernel::boot_time;
 use crate::moves::protocol::{Checksummer, Reply};
-use crate::sized::{Images, extents, pool, with_slack};
+use crate::record;
+use crate::sized::{Images, pool};
 
 fn out_of_order() -> io::Error {
     io::Error::other("the primary does not keep to the protocol")
@@ -33,59 +32,13 @@ pub fn serve(images: &Images, granted: Vec<(Grant, Shape)>, peer: &UnixStream, a
     Ok(())
 }
 
-struct Member {
-    grant: Grant,
-    /// The volume's generation in the API.
-    generation: u64,
-    locked: Locked,
-    image: File,
-    length: u64,
-    /// True if the copy is complete. An incomplete copy has nothing to lose, and is written in place without a journal.
-    is_whole: bool,
-    /// The version with which the session has found the copy, if that is whole and from the same primary.
-    found_version: Option<Version>,
-}
-
-impl Member {
-    fn open(images: &Images, mut grant: Grant, shape: Shape, sent: Image) -> io::Result<Member> {
-        let (copies, generation, length) = (Copies(images), grant.generation, sent.length);
-        let (locked, holding) = (copies.lock(&grant.name)?, copies.holding(&grant.name)?);
-        // Restored objects can name the right primary with too low a generation.
-        grant.generation = generation.max(sent.generation);
-        let accepted = replica::accepts(&grant, sent.version, &holding);
-        if accepted == Err(Rejection::Ahead)
-            && let Some((image, record)) = copies.whole(&grant.name)?.filter(|(_, record)| !record.is_ahead)
-        {
-            journal::write_record(&image, Some(&Record { is_ahead: true, ..record }))?;
-        }
-        accepted.map_err(io::Error::other)?;
-        if length > with_slack(shape).image_bytes() {
-            return Err(io::Error::other("the image is larger than its volume"));
-        }
-        let (path, mut is_whole) = (locked.directory.join(pool::file_name(shape.mode)), holding.record.is_some());
-        match pool::image_in(&locked.directory)? {
-            Some((_, mode)) if mode == shape.mode => {}
-            other => {
-                other.map_or(Ok(()), |(_, mode)| Durable.remove(&path.with_file_name(pool::file_name(mode))))?;
-                images.pool.allocate_as(&path, length)?;
-                is_whole = false;
-            }
-        }
-        let image = pool::open(&path)?;
-        let _room = images.pool.make_room(length.saturating_sub(image.metadata()?.len()))?;
-        extents::fill(&image, length)?;
-        let is_of_primary = |record: &Record| record.uid == grant.uid && record.generation == grant.generation;
-        let found_version = holding.record.filter(|it| is_whole && is_of_primary(it)).and_then(|it| it.version);
-        Ok(Member { grant, generation, locked, image, length, is_whole, found_version })
-    }
-}
-
 struct Receiver<'a> {
     images: &'a Images,
     peer: &'a UnixStream,
     key: [u8; 16],
     checksummer: Checksummer,
     members: Vec<Member>,
+    is_sender_checking: bool,
 }
 
 impl<'a> Receiver<'a> {
@@ -95,7 +48,9 @@ impl<'a> Receiver<'a> {
         peer: &'a UnixStream,
         input: impl Read,
     ) -> io::Result<Self> {
-        let Message::Begin { key, images: sent } = frame::read(input)?.0 else { return Err(out_of_order()) };
+        let Message::Begin { key, images: sent, makes_checks } = frame::read(input)?.0 else {
+            return Err(out_of_order());
+        };
         if sent.len() != granted.len() {
             return Err(out_of_order());
         }
@@ -104,7 +59,14 @@ impl<'a> Receiver<'a> {
         let opened = Vec::from_iter(granted.into_iter().zip(sent).map(open));
         let members = opened.into_iter().collect::<io::Result<_>>()?;
         journal::sweep(&images.pool.create()?.join(pool::STANDBYS))?;
-        Ok(Receiver { images, peer, key, checksummer: Checksummer::new(&key), members })
+        Ok(Receiver {
+            images,
+            peer,
+            key,
+            checksummer: Checksummer::new(&key),
+            members,
+            is_sender_checking: makes_checks,
+        })
     }
 
     fn reply(&self, payload: &[u8]) -> io::Result<()> {
@@ -118,12 +80,35 @@ impl<'a> Receiver<'a> {
 
     fn run(mut self, mut input: impl Read, agent: &UnixStream) -> io::Result<()> {
         let versions = Vec::from_iter(self.members.iter().map(|member| member.found_version));
-        let (mut opened, mut is_updated, mut payload) = (None, false, serde_json::to_vec(&versions)?);
+        let mut payload = match self.is_sender_checking {
+            true => serde_json::to_vec(&Welcome {
+                versions,
+                checks: self.members.iter().map(Member::next_check).collect(),
+            })?,
+            false => serde_json::to_vec(&versions)?,
+        };
+        let (mut opened, mut is_updated) = (None, false);
         loop {
             self.reply(&std::mem::take(&mut payload))?;
-            match (frame::read(&mut input)?.0, opened.take()) {
+            let (message, theirs) = frame::read(&mut input)?;
+            match (message, opened.take()) {
                 (Message::Compare { member, range }, _) if range.end.saturating_sub(range.start) <= COMPARED_BYTES => {
                     payload = checksums(&self.checksummer, &self.member(member, range.end)?.image, range)?;
+                }
+                (Message::Check { member, range }, _)
+                    if is_updated && range.end.saturating_sub(range.start) <= COMPARED_BYTES =>
+                {
+                    self.member(member, range.end)?;
+                    let found = self.members[member].check(self.images, &self.checksummer, range, &theirs)?;
+                    payload = serde_json::to_vec(&found)?;
+                }
+                (Message::Read { member, offset }, _) if is_updated => {
+                    payload = self.member(member, offset)?.read_if_intact(offset)?;
+                }
+                (Message::Lineages(lineages), _) if is_updated => {
+                    for (member, lineage) in self.members.iter().zip(&lineages) {
+                        lineage.iter().try_for_each(|lineage| record::write(&member.locked.directory, lineage))?;
+                    }
                 }
                 (Message::Open, _) => opened = Some((boot_time(), Timestamp::now().as_second())),
                 (Message::Unchanged, Some((at, time))) if is_updated => self.prove(agent, at, time)?,
@@ -161,7 +146,7 @@ impl<'a> Receiver<'a> {
         self.reply(&[])?;
         self.receive_pieces(input, &mut journals)?;
         for (member, journal) in self.members.iter().zip(journals) {
-            pool::sync(&member.image)?;
+            member.sync()?;
             journal.prepare(&member.locked.directory)?;
         }
         let commit = journal::commit(&self.member(0, 0)?.locked.directory, instant)?;
@@ -178,11 +163,11 @@ impl<'a> Receiver<'a> {
                 (Message::Data { member: index, piece }, data) if self.checksummer.sum(&data) == piece.checksum => {
                     match self.member(index, piece.offset.saturating_add(data.len() as u64))? {
                         Member { is_whole: true, .. } => journals[index].append(&piece, &data)?,
-                        Member { image, .. } => image.write_all_at(&data, piece.offset)?,
+                        member => member.write_in_place(piece.offset, &data)?,
                     }
                 }
                 (Message::Sync, _) => {
-                    self.members.iter().try_for_each(|member| pool::sync(&member.image))?;
+                    self.members.iter().try_for_each(Member::sync)?;
                     journals.iter().try_for_each(Journal::sync)?;
                     self.reply(&[])?;
                 }

@@ -5,21 +5,25 @@ use std::os::unix::fs::FileExt as _;
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
-use keelson_copier::frame;
+use keelson_copier::{Lineage, frame};
 use keelson_volume::moves::Arrival;
 use keelson_volume::replica::{self, Grant};
-use keelson_volume::standby::{Freshness, Pair, SetAside};
+use keelson_volume::retired::{Fate, Kind};
+use keelson_volume::standby::{Freshness, GivenUp, Pair, SetAside};
 use keelson_volume::{Volume, failover};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 
 use super::journal::{self, Journal};
 use super::protocol::{Image, Message, Piece};
-use super::{Command, Copies, Notice, Role, pin_version, serve, set_aside};
+use super::{Checked, Command, Copies, Damaged, Notice, Role, pin_version, serve, set_aside};
+use crate::extents;
+use crate::image_files;
 use crate::moves::protocol::{Checksummer, Reply};
 use crate::moves::{Departure, Transit};
-use crate::sized::tests::{BLOCK, Node};
-use crate::sized::{Slot, extents, pool};
+use crate::record;
+use crate::sized::Slot;
+use crate::sized::tests::{BLOCK, Node, SMALL};
 
 const NAMES: [&str; 2] = ["v", "w"];
 const KEY: [u8; 16] = [0; 16];
@@ -61,15 +65,22 @@ fn with_receiver<T>(node: &Node, work: impl FnOnce(UnixStream) -> T) -> T {
     with_copier(node, &role, far, |_agent| work(near))
 }
 
-/// `work` gets a function that makes an update. A request for a pause fails the test.
-fn session<T>(from: &Node, to: &Node, work: impl FnOnce(&dyn Fn() -> Notice) -> T) -> T {
-    let update = |agent: &UnixStream| {
-        let _ = frame::write(agent, &Command { generation: 0, handover: None }, &[]);
+const UPDATE: Command = Command::Update { generation: 0, handover: None };
+
+/// `work` gets a function that carries out a command. A request for a pause fails the test.
+fn commands<T>(from: &Node, to: &Node, work: impl FnOnce(&dyn Fn(Command) -> Notice) -> T) -> T {
+    let run = |agent: &UnixStream, command| {
+        let _ = frame::write(agent, &command, &[]);
         let mut notices = std::iter::repeat_with(|| frame::read(agent).unwrap().0);
-        notices.find(|notice| !matches!(notice, Notice::Progress { .. })).unwrap()
+        notices.find(|notice| !matches!(notice, Notice::Accepted | Notice::Progress { .. })).unwrap()
     };
     let role = Role::Send(NAMES.map(String::from).into());
-    with_receiver(to, |peer| with_copier(from, &role, peer, |agent| work(&|| update(&agent))))
+    with_receiver(to, |peer| with_copier(from, &role, peer, |agent| work(&|command| run(&agent, command))))
+}
+
+/// `work` gets a function that makes an update.
+fn session<T>(from: &Node, to: &Node, work: impl FnOnce(&dyn Fn() -> Notice) -> T) -> T {
+    commands(from, to, |run| work(&|| run(UPDATE)))
 }
 
 fn synced_pair() -> (Node, Node) {
@@ -128,7 +139,7 @@ fn no_history_of_either_disk_makes_a_session_leave_a_difference() -> io::Result<
     let on_standby = |line: &str| drop(b.shell(&format!("cd disk/volumes/.sized/pool/.standby && {line}")));
     for step in 0..24 {
         let (image, snapshot) =
-            (a.images.find(&Slot::Volume("v".into()))?.unwrap().0, pool::draft(&a.images.pool.create()?)?);
+            (a.images.find(&Slot::Volume("v".into()))?.unwrap().0, image_files::draft(&a.images.pool.create()?)?);
         session(&a, &b, |update| {
             assert!(matches!(update(), Notice::Updated(_)));
             assert!(read(&a, Slot::Volume) == read(&b, Slot::Standby), "step {step}");
@@ -145,7 +156,7 @@ fn no_history_of_either_disk_makes_a_session_leave_a_difference() -> io::Result<
                 a.images.roll_back("v", BLOCK, &step.to_string(), &step.to_string())?;
             }
             2 => on_standby("rm -r v; mv .earlier v"),
-            3 => Copies(&b.images).erase("v")?,
+            3 => Copies(&b.images).retire("v", None)?,
             4 => extents::punch(&image, 0..BLOCK.capacity)?,
             _ => {}
         }
@@ -186,7 +197,7 @@ fn an_update_that_leaves_its_copies_changes_nothing() {
             let checksum = Checksummer::new(&KEY).sum(b"x");
             let data = |member, offset| Message::Data { member, piece: Piece { offset, checksum } };
             let (begin, update) = (
-                Message::Begin { key: KEY, images },
+                Message::Begin { key: KEY, images, makes_checks: false },
                 Message::Update { bytes: vec![999, 0], versions: Vec::new(), handover: None },
             );
             for message in [begin, Message::Open, update, data(0, 0), data(member, offset), Message::Commit] {
@@ -208,7 +219,7 @@ fn after_a_failover_the_old_primary_is_refused_and_its_data_is_set_aside() -> io
     Copies(&b.images).decide(&failover::mark(&group(), None, 7), &group(), &[None; 2], Duration::ZERO)?;
     assert!(is_refused(&a, &b, "sealed"));
     for volume in group() {
-        Copies(&b.images).erase(&volume.name)?;
+        Copies(&b.images).retire(&volume.name, None)?;
         Copies(&b.images).activate(&volume.switched("b", Arrival { generation: 7, at: 0 }), "b", 0)?;
     }
     assert!(is_refused(&a, &b, "not set aside") && is_refused(&b, &a, "not set aside"));
@@ -234,11 +245,11 @@ fn a_disk_that_has_gone_back_in_time_does_not_replace_the_copies() -> io::Result
     let later = read(&a, Slot::Volume);
 
     in_pool("mv w .later && mv .earlier w");
-    assert!(matches!(session(&a, &b, |update| update()), Notice::Failed(why) if why.contains("later writes")));
+    assert_eq!(session(&a, &b, |update| update()), Notice::Behind);
     assert_eq!(freshness()?, Freshness::Ahead);
     in_pool("rm -r w");
     a.images.create("w", BLOCK)?;
-    assert!(matches!(session(&a, &b, |update| update()), Notice::Failed(why) if why.contains("later writes")));
+    assert_eq!(session(&a, &b, |update| update()), Notice::Behind);
     assert!(read(&b, Slot::Standby) == later);
 
     in_pool("rm -r w && mv .later w");
@@ -268,5 +279,135 @@ fn an_image_with_the_slack_of_a_restore_is_accepted() -> io::Result<()> {
     let (a, b) = (Node::new("xfs"), Node::new("xfs"));
     NAMES.iter().try_for_each(|name| a.images.create(name, crate::sized::with_slack(BLOCK)))?;
     assert!(matches!(session(&a, &b, |update| update()), Notice::Updated(_)));
+    Ok(())
+}
+
+fn retired(node: &Node, kind: Kind) -> Vec<(String, Fate)> {
+    let copies = node.images.pool.retirement().list().unwrap().into_iter().filter(|copy| copy.kind == kind);
+    let mut found = Vec::from_iter(copies.map(|copy| (copy.volume, copy.fate)));
+    found.sort_by_key(|(volume, fate)| (volume.clone(), *fate == Fate::Released));
+    found
+}
+
+/// Runs a whole check, with an update after each step. Returns the damage that it has found.
+fn check(run: &dyn Fn(Command) -> Notice) -> Vec<(usize, Damaged)> {
+    let mut found = Vec::new();
+    for command in [Command::CheckAnew].into_iter().chain(std::iter::repeat_with(|| Command::Check)).take(9) {
+        assert!(matches!(run(UPDATE), Notice::Updated(_)));
+        let Notice::Checked(Some(Checked { left, damage, .. })) = run(command) else { panic!("no check") };
+        found.extend(damage);
+        if left == 0 {
+            return found;
+        }
+    }
+    panic!("the check does not end: {found:?}");
+}
+
+/// Changes the block of an XFS disk that has the start of the image `w`, as a failing disk would.
+fn damage_primary(node: &Node) {
+    node.shell(
+        "image=disk/volumes/.sized/images/w/block; sync -f disk
+        sector=$(xfs_bmap $image | sed -n '2s/.*: \\([0-9]*\\)\\.\\..*/\\1/p')
+        printf damage | dd of=file bs=512 seek=$sector conv=notrunc,fsync status=none
+        dd if=$image iflag=nocache count=0 status=none",
+    );
+}
+
+#[test]
+fn a_damaged_standby_is_repaired_and_its_checked_state_is_kept() -> io::Result<()> {
+    let (a, b) = synced_pair();
+    let good = read(&a, Slot::Volume);
+    b.images.find(&Slot::Standby("w".into()))?.unwrap().0.write_all_at(b"damage", 70_000)?;
+    commands(&a, &b, |run| {
+        assert_eq!(check(run), [(1, Damaged::Standby)]);
+        assert_eq!(check(run), []);
+    });
+    assert!(read(&a, Slot::Volume) == good && read(&b, Slot::Standby) == good);
+    let [v, w] = NAMES.map(|name| Copies(&b.images).checks(name).unwrap());
+    assert!(v.checked_at.is_some() && v.damaged_at.is_none() && w.checked_at.is_some() && w.damaged_at.is_some());
+    let fates = NAMES.map(|name| [(name.to_owned(), Fate::Kept), (name.to_owned(), Fate::Released)]).concat();
+    assert_eq!(retired(&b, Kind::CheckedStandby), fates);
+    // The next session knows that no check is due.
+    commands(&a, &b, |run| {
+        run(UPDATE);
+        assert_eq!(run(Command::Check), Notice::Checked(Some(Checked { total: 16 << 20, ..Checked::default() })));
+    });
+    assert_eq!(retired(&b, Kind::CheckedStandby), fates);
+    Ok(())
+}
+
+#[test]
+fn a_damaged_primary_does_not_pass_its_damage_on_and_is_repaired() {
+    let (a, b) = synced_pair();
+    let good = read(&a, Slot::Volume);
+    damage_primary(&a);
+    assert!(read(&a, Slot::Volume) != good);
+    commands(&a, &b, |run| {
+        assert_eq!(check(run), [(1, Damaged::Primary)]);
+        assert!(read(&b, Slot::Standby) == good);
+        assert_eq!(run(Command::Repair(vec!["w".into()])), Notice::Repaired(64 << 10));
+        assert_eq!(check(run), []);
+    });
+    assert!(read(&a, Slot::Volume) == good && read(&b, Slot::Standby) == good);
+    assert_eq!(retired(&a, Kind::BeforeRepair), [("w".to_owned(), Fate::Released)]);
+}
+
+#[test]
+fn a_difference_that_no_checksum_explains_keeps_both_copies() {
+    let (a, b) = synced_pair();
+    b.shell("rm -r disk/volumes/.sized/pool/.sums");
+    damage_primary(&a);
+    assert_eq!(commands(&a, &b, check), [(1, Damaged::Either)]);
+    assert_eq!(retired(&b, Kind::Standby), [("w".to_owned(), Fate::Kept)]);
+    b.shell("! grep -q damage disk/volumes/.sized/pool/.retired/*@standby@*/block");
+}
+
+#[test]
+fn a_primary_that_does_not_mount_sends_nothing() -> io::Result<()> {
+    let (a, b) = (Node::new("xfs"), Node::new("xfs"));
+    a.images.create("v", BLOCK)?;
+    a.images.create("w", SMALL)?;
+    write(&a, "w", 0, &[0; 4096]);
+    assert!(matches!(session(&a, &b, |update| update()), Notice::Unusable { member: 1, is_damaged: true, .. }));
+    assert_eq!(Copies(&b.images).names()?, None);
+    Ok(())
+}
+
+#[test]
+fn a_copy_is_released_only_by_an_order_for_its_own_pair() -> io::Result<()> {
+    let (_a, b) = synced_pair();
+    for (name, pair) in [("v", "p"), ("w", "earlier")] {
+        Copies(&b.images).retire(name, Some(&GivenUp { pair: pair.into(), node: "b".into(), claim: None }))?;
+    }
+    assert_eq!(retired(&b, Kind::Standby), [("v".to_owned(), Fate::Released), ("w".to_owned(), Fate::Kept)]);
+    Ok(())
+}
+
+#[test]
+fn a_copy_of_another_history_is_retired_before_it_is_overwritten() -> io::Result<()> {
+    let (a, b) = synced_pair();
+    // Another node has become the primary of `w`, with a later generation and with less data.
+    a.shell("rm -r disk/volumes/.sized/images/w");
+    a.images.create("w", BLOCK)?;
+    xattr::FileExt::set_xattr(&a.images.find(&Slot::Volume("w".into()))?.unwrap().0, crate::sized::GENERATION, b"7")?;
+    assert!(matches!(session(&a, &b, |update| update()), Notice::Updated(_)));
+    assert!(read(&a, Slot::Volume) == read(&b, Slot::Standby));
+    assert_eq!(retired(&b, Kind::Standby), [("w".to_owned(), Fate::Kept)]);
+    assert_eq!(b.shell("od -An -N1 -tu1 disk/volumes/.sized/pool/.retired/*/block"), "1");
+    Ok(())
+}
+
+#[test]
+fn a_standby_does_not_pass_for_a_backup_that_was_taken_after_its_last_update() -> io::Result<()> {
+    let (a, b) = synced_pair();
+    let (primary, standby) = (a.images.pool.create()?.join("v"), b.images.pool.create()?.join(".standby/v"));
+    let next = |directory: &std::path::Path, backups: &[Lineage]| {
+        Lineage::of_next_backup(record::read(directory).as_ref(), backups, true, 7)
+    };
+    let backup = [next(&primary, &[])];
+    record::write(&primary, &backup[0])?;
+    assert!(!next(&standby, &backup).continues(&backup[0]));
+    assert!(matches!(session(&a, &b, |update| update()), Notice::Updated(_)));
+    assert!(next(&standby, &backup).continues(&backup[0]));
     Ok(())
 }

@@ -6,7 +6,8 @@ use std::io;
 use keelson_volume::replica::Version;
 use xattr::FileExt as _;
 
-use crate::sized::{GENERATION, Images, Slot, pool};
+use crate::image_files;
+use crate::sized::{GENERATION, Images, Slot};
 
 /// The attribute that has the version of the last update. It is on the image's directory, and so outlasts a rollback.
 const VERSION: &str = "user.keelson.version";
@@ -49,6 +50,6 @@ impl<'a> Stamp<'a> {
     pub fn store(&self) -> io::Result<()> {
         let _pin = pin_version(self.images, &self.name)?;
         self.directory.set_xattr(VERSION, &serde_json::to_vec(&self.version)?)?;
-        pool::sync(&self.directory)
+        image_files::sync(&self.directory)
     }
 }

@@ -56,12 +56,16 @@ pub struct Report {
     /// A fault of the node's copy, with the generation of that copy. The agent reports it only for a volume with a standby.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub fault: Option<(Fault, u64)>,
+    /// The container images of the volume's pods, which its standby pulls ahead.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub container_images: Vec<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Fault {
     Missing,
+    /// The disk has shut down, or the image is so damaged that it does not mount.
     DiskFailed,
 }
 

@@ -2,7 +2,7 @@
 //!
 //! [`Volume`] is what a PersistentVolume says, and [`State::allows`] is the table of what may begin. [`image`], [`moves`],
 //! [`sharing`] and [`standby`] have the stored forms and their protocols. [`mover`] and [`failover`] decide for the controllers, and [`primary`] and
-//! [`replica`] for the agents. docs/internals/volumes.md is the overview.
+//! [`replica`] for the agents. [`retired`] has the rule by which copies are freed. docs/internals/volumes.md is the overview.
 
 #![doc(hidden)]
 #![forbid(unsafe_code)]
@@ -16,6 +16,8 @@ pub mod moves;
 pub mod primary;
 mod reader;
 pub mod replica;
+pub mod restored;
+pub mod retired;
 pub mod sharing;
 pub mod standby;
 mod summary;

@@ -9,7 +9,7 @@
 //! 5. The controller points the volume to the target, with an [`Arrival`]. The target's agent gives its copy the volume's name.
 //!
 //! The rename in step 4 is the commit. Before it, a move can be given up at any time. After it, no node has a directory under the
-//! volume's name until step 5, so two copies are never in use. The renamed directory stays behind, emptied. By its name the agent reports
+//! volume's name until step 5, so two copies are never in use. The renamed directory is retired, and an empty one stays behind. By its name the agent reports
 //! `Left` again if the objects are restored from before the move.
 
 use keelson_objects::meta;

@@ -1,11 +1,12 @@
-//! Decides what a standby's agent accepts, reports and erases. Every `now` is a reading of the standby's CLOCK_BOOTTIME.
+//! Decides what a standby's agent accepts, reports and retires. Every `now` is a reading of the standby's CLOCK_BOOTTIME.
 
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use crate::primary;
-use crate::standby::{CURRENT_WITHIN, Failover, Freshness, Loss, Report, Stage, Verdict};
+use crate::retired::Fate;
+use crate::standby::{CURRENT_WITHIN, Failover, Freshness, GivenUp, Loss, Report, Stage, Verdict};
 use crate::volume::{Volume, common_pair};
 
 /// The version of a volume's data. Each update has a higher version, which the primary stores beside its image before the update is
@@ -227,7 +228,9 @@ pub fn report(volume: &Volume, holding: &Holding, now: Duration) -> Report {
     // A rejection stands until the copy's state changes, as it does when updates arrive again.
     let earlier = volume.report.as_ref().filter(|it| volume.failover.is_some() || it.freshness == freshness);
     let has_old_image = holding.image_generation.is_some_and(|generation| generation < volume.generation());
-    Report { freshness, has_old_image, verdict: earlier.and_then(|report| report.verdict.clone()) }
+    let is_unconfirmed = volume.is_unconfirmed() && matches!(freshness, Freshness::Behind { .. });
+    let verdict = earlier.and_then(|report| report.verdict.clone());
+    Report { freshness, has_old_image, is_unconfirmed, verdict, ..Report::default() }
 }
 
 /// Returns true if the copy with this record is the one to which the volume has been switched.
@@ -237,9 +240,21 @@ pub fn may_activate(volume: &Volume, node: &str, record: &Record) -> bool {
         && [record.handover, record.seal].contains(&Some(volume.generation()))
 }
 
-/// Returns true if a copy that no volume refers to may be erased. A sealed or handed-over copy stays, since a volume may have been
-/// switched to it. A copy that is ahead may go, since only a person can have removed its pair.
-pub fn may_erase(holding: &Holding) -> bool {
+/// Returns true if a copy that no volume refers to may be retired. A sealed or handed-over copy stays in place, since a volume may have
+/// been switched to it.
+pub fn may_retire(holding: &Holding) -> bool {
     holding.image_generation.is_some()
         || holding.record.as_ref().is_none_or(|it| it.is_ahead || it.handover.or(it.seal).is_none())
+}
+
+/// Returns the fate of a whole copy that no volume refers to. One that is newer than its volume is never released.
+pub fn fate(record: &Record, given_up: Option<&GivenUp>) -> Fate {
+    let is_given_up = given_up.is_some_and(|given_up| given_up.pair == record.pair);
+    if is_given_up && !record.is_ahead { Fate::Released } else { Fate::Kept }
+}
+
+/// Returns true if the primary's data is known to continue the copy with this record, so that updates may overwrite that.
+pub fn continues(grant: &Grant, offered: Option<Version>, record: &Record) -> bool {
+    record.uid == grant.uid
+        && record.version.zip(offered).is_none_or(|(own, offered)| own.generation == offered.generation)
 }

@@ -14,7 +14,7 @@
 //!
 //! # A move to the standby
 //!
-//! It is a [move](crate::moves) whose last pass is one more update. That puts the new generation into the records.
+//! It is a [move](crate::moves) whose copy is a check of both images, and whose last pass is one more update. That puts the new generation into the records.
 //! The primary then gives up its images, and the controller exchanges the two nodes (`Volume::switched`).
 //!
 //! # A failover
@@ -56,8 +56,10 @@ pub const ABANDONED: &str = "keelson.dev/failover-abandoned";
 pub const SUPERSEDED: &str = "keelson.dev/superseded";
 /// On a volume: its [`Protection`]. It is only shown to people; no component decides by it.
 pub const PROTECTION: &str = "keelson.dev/protection";
+/// On a volume: the last standby that a person has given up, as a [`GivenUp`]. That node may still read the volume.
+pub const GIVEN_UP: &str = "keelson.dev/standby-given-up";
 /// The annotations that must not pass to a copy of the volume.
-pub const ANNOTATIONS: [&str; 7] = [PAIR, UNPLACED, REPORT, FAILOVER, ABANDONED, SUPERSEDED, PROTECTION];
+pub const ANNOTATIONS: [&str; 8] = [PAIR, UNPLACED, REPORT, FAILOVER, ABANDONED, SUPERSEDED, PROTECTION, GIVEN_UP];
 /// On a VolumeSnapshotContent: a [`SetAside`]. It is also a label, with `true`, of its VolumeSnapshot.
 pub const SET_ASIDE: &str = "keelson.dev/set-aside";
 /// The annotation of a node whose agent keeps and updates standbys.
@@ -76,6 +78,15 @@ pub struct Pair {
     pub node: String,
     /// The names of the group's volumes, sorted.
     pub members: Vec<String>,
+}
+
+/// Releases the copy of a pair, whose claim was deleted or no longer asks for a standby.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct GivenUp {
+    pub pair: String,
+    pub node: String,
+    /// The UID of the claim. If another claim gets the volume, as after `keelson undelete`, the copy is no longer released.
+    pub claim: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -139,7 +150,7 @@ pub struct SetAside {
     pub generation: u64,
 }
 
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Report {
     pub freshness: Freshness,
@@ -148,12 +159,28 @@ pub struct Report {
     /// The standby still has its image from when it was the primary, or has it again.
     #[serde(default)]
     pub has_old_image: bool,
+    /// The cluster was restored, and the standby has not compared its copy with the volume since.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_unconfirmed: bool,
+    #[serde(default)]
+    pub checks: Checks,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+/// When the two copies were last read and compared.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Checks {
+    /// The end of the last check of the whole volume.
+    pub checked_at: Option<i64>,
+    /// The last time that a check found damage in either copy.
+    pub damaged_at: Option<i64>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Freshness {
     /// The standby has no whole copy yet.
+    #[default]
     Missing,
     Current,
     Behind {

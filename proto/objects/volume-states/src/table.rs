@@ -14,7 +14,7 @@ pub enum Activity {
     Clone,
     /// Gives the volume a standby, or another one.
     Pair,
-    /// Gives the standby up, which then erases its copy.
+    /// Gives the standby up, which then retires its copy.
     Unpair,
     Move,
     RollBack,
@@ -48,6 +48,8 @@ pub enum State {
     Lost,
     /// The standby has later writes than the primary.
     Behind,
+    /// The cluster was restored, and the standby has yet to say whether it has later writes.
+    Unconfirmed,
 }
 
 impl State {
@@ -61,6 +63,7 @@ impl State {
             State::Busy(Move, Phase::Prepare | Phase::StopPods) => &[Snapshot, FailOver, Restore],
             State::Busy(RollBack, _) => &[Snapshot, Clone, Pair, Unpair, FailOver, Restore],
             State::Behind => &[Snapshot, Clone, Unpair, FailOver, Restore],
+            State::Unconfirmed => &[Snapshot, Clone, Pair, Unpair, FailOver, Restore],
             State::Lost => &[FailOver, Restore],
             State::Busy(Move | Convert | FailOver | Restore, _) | State::Unreadable(_) => &[Restore],
         };
@@ -87,6 +90,7 @@ impl State {
             State::Unreadable(_) => "Unknown",
             State::Lost => "Lost",
             State::Behind => "Behind",
+            State::Unconfirmed => "Unconfirmed",
         })
     }
 }
@@ -107,6 +111,7 @@ impl fmt::Display for State {
             State::Busy(Restore, _) => "being restored",
             State::Lost => "lost on its node",
             State::Behind => "older than its standby",
+            State::Unconfirmed => "waiting for its standby, which may have newer data since the cluster was restored",
         })
     }
 }

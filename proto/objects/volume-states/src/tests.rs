@@ -24,7 +24,7 @@ impl World {
     /// The primary `a` is fenced, and the copies on `b` are 30 seconds old.
     fn new() -> World {
         let pair = Pair { id: "p".into(), node: "b".into(), members: vec!["data".into(), "log".into()] };
-        let report = Some(Report { freshness: Freshness::Current, verdict: None, has_old_image: false });
+        let report = Some(Report { freshness: Freshness::Current, ..Report::default() });
         let volume = Volume { node: "a".into(), pair: Some(pair.clone()), report, ..Volume::default() };
         let group = Vec::from_iter(pair.members.into_iter().map(|name| Volume { name, ..volume.clone() }));
         let grants = replica::authorize(&group, "a", "b", "p").unwrap();
@@ -72,7 +72,7 @@ fn a_failover_seals_the_copies_against_the_old_primary_and_makes_that_the_standb
     let (volume, holding) = (&world.situation.group[1], &world.holdings[1]);
     assert_eq!(volume.standby(), Some("a"));
     assert!(replica::may_activate(volume, "b", holding.record.as_ref().unwrap()));
-    assert!(replica::accepts(&world.grants[1], None, holding).is_err() && !replica::may_erase(holding));
+    assert!(replica::accepts(&world.grants[1], None, holding).is_err() && !replica::may_retire(holding));
     assert_eq!(primary::duty(&world.situation.group, "a"), None);
 }
 
@@ -225,7 +225,12 @@ fn the_manual_has_the_table_as_it_is() {
         (Restore, Phase::Prepare),
     ];
     let busy = busy.map(|(activity, phase)| (format!("{activity:?}: {phase:?}"), State::Busy(activity, phase)));
-    let others = [("Behind", State::Behind), ("Lost", State::Lost), ("Unreadable", State::Unreadable(""))];
+    let others = [
+        ("Behind", State::Behind),
+        ("Unconfirmed", State::Unconfirmed),
+        ("Lost", State::Lost),
+        ("Unreadable", State::Unreadable("")),
+    ];
     let mut table = String::new();
     for (name, state) in busy.into_iter().chain(others.map(|(name, state)| (name.to_owned(), state))) {
         let allowed = [Grow, Snapshot, Clone, Pair, Unpair, Move, RollBack, Convert, FailOver, Restore]

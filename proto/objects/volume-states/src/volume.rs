@@ -11,8 +11,8 @@ use crate::moves;
 use crate::reader::{Annotations, Reader};
 use crate::sharing::Sharing;
 use crate::standby::{
-    ABANDONED, Abandoned, FAILOVER, Failover, Freshness, MAX_MEMBERS, PAIR, Pair, REPORT, Report, SUPERSEDED, Stage,
-    Superseded, UNPLACED,
+    ABANDONED, Abandoned, FAILOVER, Failover, Freshness, GIVEN_UP, GivenUp, MAX_MEMBERS, PAIR, Pair, REPORT, Report,
+    SUPERSEDED, Stage, Superseded, UNPLACED,
 };
 use crate::table::{Activity, Phase, State};
 
@@ -33,6 +33,7 @@ pub struct Volume {
     pub failover: Option<Failover>,
     pub abandoned: Option<Abandoned>,
     pub superseded: Option<Superseded>,
+    pub given_up: Option<GivenUp>,
     /// The key of an annotation that cannot be parsed.
     pub unreadable: Option<&'static str>,
 }
@@ -57,6 +58,7 @@ impl Volume {
             failover: reader.json(FAILOVER),
             abandoned: reader.json(ABANDONED),
             superseded: reader.json(SUPERSEDED),
+            given_up: reader.json(GIVEN_UP),
             unreadable: reader.unreadable,
             name,
             uid,
@@ -84,6 +86,7 @@ impl Volume {
             failover.map(|phase| State::Busy(Activity::FailOver, phase)),
             self.fault().map(|_| State::Lost),
             (self.freshness() == Freshness::Ahead).then_some(State::Behind),
+            self.is_unconfirmed().then_some(State::Unconfirmed),
             self.operation().map(|activity| State::Busy(activity, phase_of_operation)),
             self.moves.phase().map(|phase| State::Busy(Activity::Move, phase)),
             preparing(Activity::Populate, self.image.source.is_some()),
@@ -171,6 +174,16 @@ impl Volume {
 
     pub fn freshness(&self) -> Freshness {
         self.report.as_ref().map_or(Freshness::Missing, |report| report.freshness)
+    }
+
+    /// Returns true if the cluster was restored, and the standby may have newer data.
+    pub fn is_unconfirmed(&self) -> bool {
+        self.pair.is_some() && self.report.as_ref().is_some_and(|report| report.is_unconfirmed)
+    }
+
+    /// Returns true if the standby may have writes that the primary has lost.
+    pub fn depends_on_standby(&self) -> bool {
+        self.pair.is_some() && self.states().any(|it| matches!(it, State::Lost | State::Behind | State::Unconfirmed))
     }
 
     /// Returns the volume as it is after a move or a failover. If it goes to its standby, the two nodes change places.

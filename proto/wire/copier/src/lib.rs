@@ -30,8 +30,8 @@ pub const ARGUMENT: &str = "copy-volumes";
 pub const TOP: &str = "volume";
 /// The subdirectory of the volume folder that holds unfinished restores.
 pub const UNFINISHED: &str = ".restoring";
-/// The directory, in the folder and in the pool of images, that has the copies which restores have displaced.
-pub const SET_ASIDE: &str = ".set-aside";
+/// The directory, in the folder and in the pool of images, that has the retired copies.
+pub const RETIRED: &str = ".retired";
 
 /// The 64 bytes of a repository's master key, in hex.
 #[derive(Clone, Serialize, Deserialize)]
@@ -61,6 +61,12 @@ pub enum Job {
     Verify { key: Key, snapshot: String, path: String },
     /// Deletes the snapshots that have none of these tags, and their data. Returns how many remain.
     Prune { key: Key, kept_tags: BTreeSet<String>, may_repack: bool },
+    /// Returns the node's retired copies.
+    ListRetired,
+    /// Makes the retired copy with this ID the volume of this name.
+    Recover { id: String, name: String },
+    /// Erases the retired copy with this ID, because a person has said so.
+    Erase { id: String },
 }
 
 #[derive(Serialize, Deserialize)]

@@ -67,7 +67,7 @@ pub struct RestoreOptions {
 pub struct Restored {
     /// False if the name existed already, so that nothing was restored.
     pub is_new: bool,
-    /// The paths of the copies that were displaced.
+    /// The IDs under which the displaced copies are retired.
     pub set_aside: Vec<String>,
     pub damage: Damage,
 }

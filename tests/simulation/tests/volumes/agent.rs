@@ -173,7 +173,7 @@ pub fn report_on_copy(world: &mut World) -> bool {
 /// Sets an old primary's image aside, or erases a copy that no pair asks for.
 pub fn clean_up(world: &mut World) -> bool {
     for node in Vec::from_iter((0..NAMES.len()).filter(|node| world.is_on(*node) && *node != world.primary())) {
-        let is_left_over = world.volume.standby() != Some(NAMES[node]) && replica::may_erase(&world.holding(node));
+        let is_left_over = world.volume.standby() != Some(NAMES[node]) && replica::may_retire(&world.holding(node));
         let disk = &mut world.machines[node].disk;
         for (_, order) in world.orders.iter().filter(|(on, _)| *on == node) {
             if let Some(image) = disk.image.take_if(|image| primary::must_set_aside(order, image.generation, false)) {

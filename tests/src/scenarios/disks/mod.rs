@@ -9,6 +9,7 @@ mod failover;
 mod moves;
 mod postgres;
 mod power_cuts;
+mod retired;
 mod sized;
 mod standbys;
 #[path = "../../../bench/volumes.rs"]
@@ -32,7 +33,7 @@ use crate::harness::{
 pub(super) use database::Database;
 pub(super) use failover::{cut_off, reconnect};
 
-pub const SCENARIOS: [Scenario<World>; 38] = [
+pub const SCENARIOS: [Scenario<World>; 41] = [
     Scenario::apart("fast-failover", failover::fencing::stops_a_pod_before_it_is_replaced),
     Scenario::apart("fast-failover-paused", failover::fencing::refuses_a_pod_that_outlives_its_lease).slow(),
     Scenario::apart("fast-failover-restarts", failover::fencing::stops_pods_only_without_a_majority).slow(),
@@ -63,6 +64,9 @@ pub const SCENARIOS: [Scenario<World>; 38] = [
     Scenario::apart("sized-damage", sized::damage::is_shown_and_restored).slow(),
     Scenario::apart("sized-overbooking", sized::room::is_not_overbooked).slow(),
     Scenario::apart("sized-short-disk", sized::room::is_made_in_order).slow(),
+    Scenario::apart("retired-copies", retired::come_back_as_claims),
+    Scenario::apart("standby-last-copy", retired::outlast_an_older_backup).slow(),
+    Scenario::apart("standby-damage", retired::damage_is_repaired).slow(),
     Scenario::apart("standby-drains", standbys::shorten_drains).slow(),
     Scenario::apart("standby-failovers", standbys::take_over).slow(),
     Scenario::apart("standby-restores", standbys::outlast_a_restore).slow(),
@@ -217,6 +221,11 @@ fn warnings(server: &Machine) -> Result<Vec<String>> {
     let events = get(server, "events?fieldSelector=type%3DWarning")?;
     let line = |event: &Value| format!("{}: {}", event["reason"].as_str().unwrap_or_default(), event["message"]);
     Ok(events["items"].as_array().into_iter().flatten().map(line).collect())
+}
+
+fn retired_copies(server: &Machine) -> Result<Vec<keelson_volume::retired::Retired>> {
+    let listed: Value = serde_json::from_str(&server.keelson("volumes", &["--output=json"])?)?;
+    Ok(serde_json::from_value(listed["retiredCopies"].clone())?)
 }
 
 fn agent_metrics(server: &Machine, node: &str) -> Result<String> {

@@ -3,6 +3,7 @@
 use std::time::Instant;
 
 use keelson_objects::fencing::FENCE;
+use keelson_volume::retired::{Fate, Kind, Retired};
 use keelson_volume::standby::{Freshness, MAX_DATA_LOSS, REQUEST, SET_ASIDE};
 use keelson_volume::{Volume, common_pair};
 use serde_json::json;
@@ -11,28 +12,33 @@ use super::super::operations::call;
 use super::backups::{assert_fails, assert_says, counting_pod, in_safe, keelson};
 use super::volume_moves::{FIRST, create_stateful_set, wait_until_empty};
 use super::{
-    Site, agent_metrics, claim, create, get, images_of, in_pod, mount, new_disk, pod, prepare, sized, start, warnings,
+    Site, agent_metrics, claim, create, get, images_of, in_pod, mount, new_disk, pod, prepare, retired_copies, sized,
+    start, warnings,
 };
 use crate::harness::{Disk, FileSystem, Machine, Result, eventually};
 
 const NODES: [&str; 2] = ["left", "right"];
-const LEFT: usize = 0;
-const RIGHT: usize = 1;
+pub const LEFT: usize = 0;
+pub const RIGHT: usize = 1;
 /// Notes by how much the first volume is ahead when the pod starts, and levels the two.
 const SKEW: &str = "touch /data/count /log/count; echo $(($(wc -c </data/count) - $(wc -c </log/count))) >/skew; \
     cp /data/count /log/count";
 
-/// Returns a pattern for the machine's directory of sized volumes.
 /// A cordoned server and two workers. The pod begins on the left one.
-struct Cluster {
-    server: Machine,
-    workers: [(Machine, Disk); 2],
-    image: String,
+pub(super) struct Cluster {
+    pub server: Machine,
+    pub workers: [(Machine, Disk); 2],
+    pub image: String,
     site: Site,
 }
 
 impl Cluster {
-    fn start() -> Result<Cluster> {
+    pub fn start() -> Result<Cluster> {
+        Cluster::start_after(None)
+    }
+
+    /// The command of `keelson` runs before the claims are created.
+    pub fn start_after(command: Option<&str>) -> Result<Cluster> {
         let site = Site::new()?;
         let (server, image) = (site.fleet.machine("server")?, site.push("1")?);
         start(&server, "up")?;
@@ -44,6 +50,7 @@ impl Cluster {
         };
         let workers = [worker(LEFT, FileSystem::Ext4)?, worker(RIGHT, FileSystem::Xfs)?];
         prepare(&server)?;
+        command.map(|words| keelson(&site, &server, words)).transpose()?;
         for (name, size) in [("db", "512Mi"), ("log", "250Mi")] {
             let mut claim = claim(name);
             claim["metadata"]["annotations"] = json!({ REQUEST: "true", "volume.kubernetes.io/selected-node": "left" });
@@ -59,11 +66,11 @@ impl Cluster {
         cluster.wait_for_standby("right").map(|()| cluster)
     }
 
-    fn keelson(&self, words: &str) -> Result<String> {
+    pub fn keelson(&self, words: &str) -> Result<String> {
         keelson(&self.site, &self.server, words)
     }
 
-    fn wait_until_all(&self, what: &str, holds: impl Fn(&Volume) -> bool) -> Result<()> {
+    pub fn wait_until_all(&self, what: &str, holds: impl Fn(&Volume) -> bool) -> Result<()> {
         eventually(what, || {
             let path = format!("/api/v1/persistentvolumes?labelSelector={}", keelson_volume::standby::NODE);
             let listed = call(&self.server, "GET", &path, None)?;
@@ -75,20 +82,20 @@ impl Cluster {
         })
     }
 
-    fn wait_for_standby(&self, node: &str) -> Result<()> {
+    pub fn wait_for_standby(&self, node: &str) -> Result<()> {
         self.wait_until_all("the standby is current", |it| {
             it.standby() == Some(node) && it.freshness() == Freshness::Current
         })
     }
 
-    fn wait_for_warning(&self, text: &str) -> Result<()> {
+    pub fn wait_for_warning(&self, text: &str) -> Result<()> {
         eventually(&format!("an event says {text:?}"), || {
             let all = warnings(&self.server)?.join("\n");
             if all.contains(text) { Ok(()) } else { Err(all.into()) }
         })
     }
 
-    fn wait_until_says(&self, words: &str, text: &str) -> Result<()> {
+    pub fn wait_until_says(&self, words: &str, text: &str) -> Result<()> {
         eventually(&format!("`{words}` says {text:?}"), || {
             let said = self.keelson(words).unwrap_or_else(|error| error.to_string());
             if said.contains(text) { Ok(()) } else { Err(said.into()) }
@@ -106,13 +113,13 @@ impl Cluster {
         })
     }
 
-    fn run_on(&self, node: usize, line: &str) -> Result<String> {
+    pub fn run_on(&self, node: usize, line: &str) -> Result<String> {
         self.wait_for_pod(node)?;
         eventually(&format!("the pod runs `{line}`"), || in_pod(&self.server, "db-0", line))
     }
 
     /// Writes a word on the primary, and waits until it is in the standby's image.
-    fn replicate(&self, primary: usize, word: &str) -> Result<()> {
+    pub fn replicate(&self, primary: usize, word: &str) -> Result<()> {
         self.run_on(primary, &format!("echo {word} >/data/mark"))?;
         self.wait_for_copy(1 - primary, word)
     }
@@ -138,7 +145,7 @@ impl Cluster {
         Ok(())
     }
 
-    fn switch_off(&mut self, node: usize) -> Result<()> {
+    pub fn switch_off(&mut self, node: usize) -> Result<()> {
         let (machine, disk) = &mut self.workers[node];
         machine.within(|| disk.cut())?;
         machine.power_cut()
@@ -149,11 +156,11 @@ impl Cluster {
         call(&self.server, "PATCH", &format!("/api/v1/nodes/{}", NODES[node]), Some(patch)).map(drop)
     }
 
-    fn delete_pod(&self) -> Result<()> {
+    pub fn delete_pod(&self) -> Result<()> {
         call(&self.server, "DELETE", "/api/v1/namespaces/default/pods/db-0?gracePeriodSeconds=0", None).map(drop)
     }
 
-    fn switch_on(&mut self, node: usize) -> Result<()> {
+    pub fn switch_on(&mut self, node: usize) -> Result<()> {
         let (machine, disk) = &mut self.workers[node];
         self.site.fleet.boot(machine)?;
         mount(machine, disk, true)?;
@@ -195,7 +202,12 @@ pub fn shorten_drains() -> Result<()> {
 
     cluster.server.kubectl(&format!("annotate pvc log {REQUEST}-"))?;
     cluster.server.kubectl("delete statefulset,pvc db")?;
-    wait_until_empty(&cluster.workers[RIGHT].0)
+    wait_until_empty(&cluster.workers[RIGHT].0)?;
+    let retired = retired_copies(&cluster.server)?;
+    let standbys = Vec::from_iter(retired.iter().filter(|copy| copy.kind == Kind::Standby).map(|copy| copy.fate));
+    assert_eq!(standbys, [Fate::Released; 2], "{retired:?}");
+    assert!(retired.iter().all(Retired::gives_way), "{retired:?}");
+    Ok(())
 }
 
 /// `FAILOVERS` is the number of automatic ones at the end.

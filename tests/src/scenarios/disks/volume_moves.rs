@@ -29,10 +29,10 @@ pub(super) fn volume(server: &Machine) -> Result<Value> {
     call(server, "GET", &format!("/api/v1/persistentvolumes/{}", name.as_str().ok_or("the claim is not bound")?), None)
 }
 
-/// Waits until the machine has no file of any volume.
+/// Waits until the machine has no file of any volume, except in retired copies.
 pub(super) fn wait_until_empty(machine: &Machine) -> Result<()> {
     let line = format!(
-        "! find {}/var/lib/keelson/nodes/*/agent/volumes -type f ! -name pool.xfs ! -name .balloon | grep -m1 .",
+        "! find {}/var/lib/keelson/nodes/*/agent/volumes -name .retired -prune -o -type f ! -name pool.xfs ! -name .balloon -print | grep -m1 .",
         machine.cluster.root().display()
     );
     eventually("the other copy is removed", || machine.shell(&line)).map(drop)

@@ -38,7 +38,7 @@ impl NodeAuthorizer {
         }
     }
 
-    /// Allows a node to get the PersistentVolumes of its pods, and those that move to it. It may also list, watch and patch
+    /// Allows a node to get the PersistentVolumes of its pods, those that move to it, and those that have given up its standby. It may also list, watch and patch
     /// the volumes that are directories on its own disk, or whose standby it is. NodeRestriction limits that patch.
     pub(super) fn permit_volume(&self, request: &Attributes<'_>, label_selector: &str, node: &str) -> Permission {
         if !request.subresource.is_empty() {
@@ -51,6 +51,7 @@ impl NodeAuthorizer {
             "get" | "patch" if labels.iter().any(|key| meta::label(&volume, key) == Some(node)) => Ok(()),
             "get" if self.is_claimed_on(request, node, &volume) => Ok(()),
             "get" if Volume::of_value(&volume).moves.current.is_some_and(|current| current.to == node) => Ok(()),
+            "get" if Volume::of_value(&volume).given_up.is_some_and(|given_up| given_up.node == node) => Ok(()),
             "get" => Err(no_relationship_message(node)),
             "list" | "watch" if labels.iter().any(|key| selects_storage_of(label_selector, key, node)) => Ok(()),
             "list" | "watch" => Err(format!("can only list/watch volumes with the label {}={node}", directories::NODE)),

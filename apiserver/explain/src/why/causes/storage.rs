@@ -80,7 +80,10 @@ causes! {
         "see with `kubectl get pods` whether a pod that uses it is still on its old node";
     StandbyAhead(node: String) as StandbyBehind:
         "{this} is older than its standby on {node}, because its disk or the cluster was restored. No new pod gets it",
-        ("to go on with the newer data: {}. To erase that, remove the claim's annotation {REQUEST}", fail_over(this));
+        ("to go on with the newer data: {}. To give that up, remove the claim's annotation {REQUEST}", fail_over(this));
+    StandbyUnconfirmed(node: String) as StandbyBehind:
+        "the cluster was restored, and the standby of {this} on {node} may have newer data. No new pod gets it until both nodes have compared their copies",
+        ("start both nodes. To go on without that standby, remove the claim's annotation {REQUEST}");
 }
 
 fn fail_over(claim: &Ref) -> String {

@@ -39,7 +39,7 @@ export function standbyOf({ standby }) {
 /** Returns nothing for a claim that is simply bound. @param {Claim} claim @returns {Verdict | null} */
 export function activityOf({ status }) {
   if (status === "Bound") return null;
-  return { health: ["Lost", "Behind", "Unknown"].includes(status) ? "bad" : "busy", text: status };
+  return { health: ["Lost", "Behind", "Unconfirmed", "Unknown"].includes(status) ? "bad" : "busy", text: status };
 }
 
 /**

@@ -1,5 +1,5 @@
 //! Gives the cluster's volumes their data where it is missing, on their own nodes or on others. A copy that is in use stays as it
-//! is, and one that is left over from an earlier time is set aside.
+//! is, and one that is left over from an earlier time is retired.
 
 use std::collections::BTreeMap;
 
@@ -15,8 +15,9 @@ use keelson_objects::storage::kept;
 use keelson_objects::storage::sized::ROLL_BACK_TO;
 use keelson_supervisor::backup::volumes::copier::Agent;
 use keelson_supervisor::backup::volumes::{Contents, Record};
-use keelson_volume::image;
+use keelson_volume::moves::{ARRIVAL, Arrival};
 use keelson_volume::standby::Freshness;
+use keelson_volume::{image, next_generation};
 use serde_json::{Value, json};
 
 use super::target::{Target, request};
@@ -100,6 +101,9 @@ async fn one(
     } else {
         spare_standby(target, record, node_name).await?;
         write(target, agent, record, &mut volume, &found).await?;
+        if node_name != target.home(name, record) {
+            begin_generation(&mut volume, present);
+        }
     }
     if !present.is_some_and(|present| plan::is_same_directory(present, &volume)) {
         // A volume's node and path cannot be changed. Its claim is Lost for a moment, and then binds to the new one of that name.
@@ -115,7 +119,16 @@ async fn one(
     move_pods(target, record, node_name).await
 }
 
-/// Fails if the volume is to be restored on another node while its standby has a copy, which would then be erased as a leftover.
+/// Gives a volume that is restored on another node a later generation than all before. Otherwise the image that is left on its
+/// old node would count as newer.
+fn begin_generation(volume: &mut PersistentVolume, earlier: Option<&PersistentVolume>) {
+    let now = jiff::Timestamp::now();
+    let generation = next_generation(earlier.map(state_of).as_slice(), now.as_microsecond().unsigned_abs());
+    let arrival = json!(Arrival { generation, at: now.as_second() });
+    volume.metadata.annotations.get_or_insert_default().insert(ARRIVAL.to_owned(), arrival.to_string());
+}
+
+/// Fails if the volume is to be restored on another node while its standby has a copy, which would then be retired as a leftover.
 async fn spare_standby(target: &Target<'_>, record: &Record, node: &str) -> Result<()> {
     let present = request("read a volume", target.client.all().find(record.volume_name())).await?;
     let (volume, title) = (state_of(&present.unwrap_or_default()), record.title());

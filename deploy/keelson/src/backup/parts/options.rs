@@ -57,6 +57,11 @@ fn pair(text: &str) -> Result<(String, String), &'static str> {
 }
 
 impl Options {
+    /// Returns the nodes from which `--move` takes volumes.
+    pub fn lost_nodes(&self) -> Vec<&str> {
+        self.moves.iter().map(|(lost, _)| lost.as_str()).collect()
+    }
+
     pub fn names_a_part(&self) -> bool {
         self.volumes || self.namespace.is_some() || self.claim.is_some()
     }

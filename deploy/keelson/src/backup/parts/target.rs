@@ -148,8 +148,8 @@ impl<'a> Target<'a> {
             Reply::Earlier(is_new) => Restored { is_new, ..Restored::default() },
             Reply::Full(restored) => restored,
         };
-        for path in &restored.set_aside {
-            say!("{title}: {node} had a copy from an earlier time, which is set aside in {path}");
+        for id in &restored.set_aside {
+            say!("{title}: {node} had a copy from an earlier time, which is kept as the retired copy {id}");
         }
         record.warn_of_shortcomings(&restored.damage);
         if restored.is_new {

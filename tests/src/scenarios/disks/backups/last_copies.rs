@@ -81,11 +81,11 @@ pub fn are_told_from_leftovers() -> Result<()> {
     in_volume("echo june >f")?;
     keelson("backup $SAFE/june --volumes")?;
     second.power_cut()?;
-    assert_says(&keelson("restore $SAFE/june --volumes --move=second=first")?, "set aside in");
-    assert_eq!(in_volume("cat f ../.set-aside/*/f")?, "june\njanuary\n");
+    assert_says(&keelson("restore $SAFE/june --volumes --move=second=first")?, "is kept as the retired copy");
+    assert_eq!(in_volume("cat f ../.retired/*/f")?, "june\njanuary\n");
 
     // The disk goes back in time under the volume that is in use.
-    in_volume("rm f; mv -T ../.set-aside/* $PWD")?;
+    in_volume("rm f; mv -T ../.retired/* $PWD")?;
     assert_fails(keelson("restore $SAFE/june --volumes"), "the copy on first is older than the backup");
     Ok(())
 }

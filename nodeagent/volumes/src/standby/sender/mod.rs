@@ -1,5 +1,7 @@
 //! Takes snapshots of a group, and sends what the standby lacks of them.
 
+mod checks;
+
 use std::fs::File;
 use std::io::{self, BufWriter, Write as _};
 use std::ops::Range;
@@ -8,16 +10,21 @@ use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
 
 use keelson_copier::frame;
-use keelson_volume::replica::Version;
+use keelson_volume::replica::Rejection;
 
 use super::baseline;
-use super::protocol::{COMPARED_BYTES, Command, FRAME_BYTES, Image, Message, Notice, PIECE_BYTES, Piece, checksums};
-use super::versions::{Stamp, generation_of};
+use super::protocol::{
+    COMPARED_BYTES, Command, FRAME_BYTES, Image, Message, Notice, PIECE_BYTES, Piece, Welcome, checksums,
+};
+use super::versions::{Stamp, generation_of, pin_version};
 use crate::agent::{Request, ask};
+use crate::extents;
 use crate::kernel::{drop_cache, prefetch, yielding};
 use crate::moves::protocol::{Checksummer, Reply};
+use crate::record;
 use crate::sized::mirror::{self, Mirror};
-use crate::sized::{Images, Slot, extents};
+use crate::sized::{Images, Scratch, Slot};
+use checks::Cursor;
 
 const MAX_PAUSE: Duration = Duration::from_secs(3);
 /// The longest that a snapshot without a pause may hold back a volume's writes, which is a tenth of the time between two updates.
@@ -30,12 +37,17 @@ const MAX_COMPARED_HOLES: usize = 64;
 const MAX_UNSYNCED_BYTES: u64 = 64 << 20;
 const PREFETCHED_PIECES: usize = 256;
 
-/// Opens a session, and sends an update for each command of the agent.
+/// Opens a session, and carries out the commands of the agent.
 pub fn serve(images: &Images, names: Vec<String>, peer: &UnixStream, agent: &UnixStream) -> io::Result<()> {
     let (key, mut announced, mut stamps) = (rand::random(), Vec::new(), Vec::new());
-    for name in &names {
-        let found = images.find(&Slot::Volume(name.clone()))?;
-        let (image, _) = found.ok_or_else(|| io::Error::other(format!("{name} has no image on its node")))?;
+    for (member, name) in names.iter().enumerate() {
+        let image = match open_sound(images, name) {
+            Ok(image) => image,
+            Err(error) => {
+                let (is_damaged, why) = (error.kind() == io::ErrorKind::InvalidData, error.to_string());
+                return frame::write(agent, &Notice::Unusable { member, is_damaged, why }, &[]);
+            }
+        };
         let generation = generation_of(&image)?;
         let stamp = Stamp::open(images, name, generation)?;
         announced.push(Image { length: image.metadata()?.len(), generation, version: Some(stamp.version) });
@@ -44,8 +56,18 @@ pub fn serve(images: &Images, names: Vec<String>, peer: &UnixStream, agent: &Uni
     let lengths = announced.iter().map(|image| image.length).collect();
     let mut sender =
         Sender { peer, agent, checksummer: Checksummer::new(&key), names, lengths, stamps, mirrors: Vec::new() };
-    frame::write(peer, &Message::Begin { key, images: announced }, &[])?;
-    let copied: Vec<Option<Version>> = serde_json::from_slice(&sender.read_reply()?).unwrap_or_default();
+    frame::write(peer, &Message::Begin { key, images: announced, makes_checks: true }, &[])?;
+    let payload = match frame::read::<Reply>(peer)? {
+        (Err(why), _) if why == Rejection::Ahead.to_string() => return frame::write(agent, &Notice::Behind, &[]),
+        (reply, payload) => reply.map(|()| payload).map_err(of_standby)?,
+    };
+    frame::write(agent, &Notice::Accepted, &[])?;
+    let (copied, mut cursors) = match serde_json::from_slice(&payload) {
+        Ok(Welcome { versions, checks }) if checks.len() == sender.names.len() => {
+            (versions, Some(Vec::from_iter(checks.into_iter().map(Cursor::new))))
+        }
+        _ => (serde_json::from_slice(&payload).unwrap_or_default(), None),
+    };
     for (member, name) in sender.names.clone().iter().enumerate() {
         sender.mirrors.push(new_mirror(images, name)?.tracking());
         let baseline = baseline::find(images, name, &sender.mirrors[member])?;
@@ -54,13 +76,35 @@ pub fn serve(images: &Images, names: Vec<String>, peer: &UnixStream, agent: &Uni
     }
     // The first update gives all copies the record of one instant, also if none of them differs.
     let (mut is_first, mut next_baselines) = (true, Instant::now());
+    let (root, mut sent_lineages) = (images.pool.create()?, Vec::new());
     while let Ok((command, _)) = frame::read::<Command>(agent) {
-        let is_last = command.handover.is_some();
-        let notice = sender.update(command, is_first)?;
+        let (generation, handover) = match command {
+            Command::Update { generation, handover } => (generation, handover),
+            Command::Check | Command::CheckAnew => {
+                if matches!(command, Command::CheckAnew) {
+                    cursors.iter_mut().flatten().for_each(Cursor::restart);
+                }
+                let checked = cursors.as_mut().map(|cursors| yielding(|| sender.check(cursors))).transpose()?;
+                frame::write(agent, &Notice::Checked(checked), &[])?;
+                continue;
+            }
+            Command::Repair(names) => {
+                let repaired = sender.repair(images, &names, cursors.as_deref_mut().unwrap_or_default())?;
+                frame::write(agent, &Notice::Repaired(repaired), &[])?;
+                continue;
+            }
+        };
+        let lineages = Vec::from_iter(sender.names.iter().map(|name| record::read(&root.join(name))));
+        let notice = sender.update(generation, handover, is_first)?;
+        // A standby of release 0.7.0, which makes no checks, takes no lineages either.
+        if matches!(notice, Notice::Updated(_)) && cursors.is_some() && lineages != sent_lineages {
+            sender.ask(&Message::Lineages(lineages.clone()))?;
+            sent_lineages = lineages;
+        }
         frame::write(agent, &notice, &[])?;
         let has_committed = matches!(notice, Notice::Updated(bytes) if is_first || bytes > 0);
         is_first &= !has_committed;
-        if has_committed && !is_last && next_baselines <= Instant::now() {
+        if has_committed && handover.is_none() && next_baselines <= Instant::now() {
             for ((name, mirror), stamp) in sender.names.iter().zip(&sender.mirrors).zip(&sender.stamps) {
                 // A failure only leaves more work to the next session.
                 let _ = baseline::advance(images, name, mirror, stamp.version);
@@ -71,12 +115,24 @@ pub fn serve(images: &Images, names: Vec<String>, peer: &UnixStream, agent: &Uni
     Ok(())
 }
 
+/// Opens a volume's image. One that does not mount would pass its damage on to the standby, so it fails.
+fn open_sound(images: &Images, name: &str) -> io::Result<File> {
+    // The pin keeps the mount from changing an image whose last pass to a third node is under way.
+    let _pin = pin_version(images, name)?;
+    images.check_mount(name)?;
+    Ok(images.find(&Slot::Volume(name.to_owned()))?.ok_or(io::ErrorKind::NotFound)?.0)
+}
+
+fn of_standby(why: String) -> io::Error {
+    io::Error::other(format!("on the standby: {why:.400}"))
+}
+
 /// Creates a volume's mirror. If the pool is full, the baseline is removed to make space, since one that has fallen behind takes
 /// much.
 fn new_mirror(images: &Images, name: &str) -> io::Result<Mirror> {
     match Mirror::new(images, name) {
         Err(error) if error.kind() == io::ErrorKind::StorageFull => {
-            images.remove(&Slot::Baseline(name.to_owned()))?;
+            images.discard(Scratch::Baseline(name))?;
             Mirror::new(images, name)
         }
         made => made,
@@ -95,13 +151,18 @@ struct Sender<'a> {
 
 impl Sender<'_> {
     fn ask(&self, message: &Message) -> io::Result<()> {
-        frame::write(self.peer, message, &[])?;
-        self.read_reply().map(drop)
+        self.ask_with(message, &[]).map(drop)
+    }
+
+    /// Sends a request with a payload, and returns that of the reply.
+    fn ask_with(&self, message: &Message, payload: &[u8]) -> io::Result<Vec<u8>> {
+        frame::write(self.peer, message, &[payload])?;
+        self.read_reply()
     }
 
     fn read_reply(&self) -> io::Result<Vec<u8>> {
         let (reply, payload) = frame::read::<Reply>(self.peer)?;
-        reply.map(|()| payload).map_err(|why| io::Error::other(format!("on the standby: {why:.300}")))
+        reply.map(|()| payload).map_err(of_standby)
     }
 
     /// Marks as changed every range in which the standby's copy may differ from the mirror. The copy is known to have all blocks of
@@ -134,7 +195,7 @@ impl Sender<'_> {
         Ok(())
     }
 
-    fn update(&mut self, Command { generation, handover }: Command, is_first: bool) -> io::Result<Notice> {
+    fn update(&mut self, generation: u64, handover: Option<u64>, is_first: bool) -> io::Result<Notice> {
         self.ask(&Message::Open)?;
         match self.take_snapshot() {
             Err(error) if error.kind() == io::ErrorKind::TimedOut => return Ok(Notice::Skipped),

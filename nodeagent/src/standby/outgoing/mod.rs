@@ -1,27 +1,31 @@
 //! Keeps the standbys of this node's volumes current, and hands a group over when it moves to its standby.
 
+mod checks;
+
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use keelson_client::local_volumes::state_of;
+use keelson_client::local_volumes::{health, state_of};
 use keelson_copier::frame;
 use keelson_process::supervision::caught;
 use keelson_process::{Backoff, BoxError};
+use keelson_volume::failover::Health;
 use keelson_volume::moves::Stage;
 use keelson_volume::primary::{Duty, duty};
+use keelson_volume::replica::Rejection;
 use keelson_volume::standby::Pair;
 use keelson_volume::{Volume, next_generation};
 use nodeagent_host::untrusted::blocking;
 use nodeagent_resources::volumes::provision::Fence;
-use nodeagent_resources::volumes::standbys::group_of;
+use nodeagent_resources::volumes::standbys::{Comparison, Standbys, group_of};
 use nodeagent_volumes::agent::Request;
 use nodeagent_volumes::standby::{ARGUMENT, Command, Notice, Role, hand_over};
 use serde::Deserialize;
 use serde_json::json;
 use tokio::net::UnixStream;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use super::incoming::ID_PREFIX;
@@ -30,6 +34,7 @@ use crate::copiers::{Copier, STALL_TIMEOUT, retry_mounts};
 use crate::local_volumes::subject;
 use crate::moves::Mover;
 use crate::volume_users::fence_if_unused;
+use checks::Verification;
 
 /// The next update follows after this time, or after [`RUN_PER_PAUSE`] times the last pause of the pods.
 const INTERVAL: Duration = Duration::from_secs(3);
@@ -79,6 +84,10 @@ pub(super) enum FromSender {
 struct Updater {
     mover: Arc<Mover>,
     pair: Pair,
+    /// The check before a move to the standby, while one is requested.
+    verification: Option<Verification>,
+    /// False if the last session could not open the images, and so has not asked the standby.
+    has_images: bool,
     over: CancellationToken,
     interruption: Interruption,
     /// The number of failures since the last update.
@@ -93,7 +102,22 @@ impl Updater {
     fn new(mover: Arc<Mover>, pair: Pair) -> Updater {
         let interruption = Interruption::new(mover.context.clone(), mover.pods.clone(), mover.directories.folder());
         let (over, failures, resyncing_since, last_pause, last_event) = Default::default();
-        Updater { mover, pair, over, interruption, failures, resyncing_since, last_pause, last_event }
+        Updater {
+            mover,
+            pair,
+            verification: None,
+            has_images: true,
+            over,
+            interruption,
+            failures,
+            resyncing_since,
+            last_pause,
+            last_event,
+        }
+    }
+
+    fn standbys(&self) -> &Standbys {
+        &self.mover.context.provision.standbys
     }
 
     fn group(&self) -> Vec<Volume> {
@@ -101,7 +125,7 @@ impl Updater {
     }
 
     fn set_stage(&self, stage: Stage) {
-        self.mover.context.provision.standbys.outgoing.lock().insert(self.pair.id.clone(), stage);
+        self.standbys().outgoing.lock().insert(self.pair.id.clone(), stage);
     }
 
     async fn run(mut self) {
@@ -115,13 +139,16 @@ impl Updater {
                 break;
             };
             self.note_failure(format!("{:.600}", error.to_string()));
+            self.standbys().note_comparison(&self.group(), self.has_images.then_some(Comparison::NoResponse));
             // A resync that fails again and again must not keep both disks busy.
             let wasted = self.resyncing_since.take().filter(|_| self.failures >= QUIET_FAILURES);
             let rest = wasted.map(|since| since.elapsed().min(STALL_TIMEOUT)).unwrap_or_default();
             over.run_until_cancelled(sleep(BACKOFF.after(self.failures) + rest)).await;
         }
         over.cancelled().await;
-        self.mover.context.provision.standbys.outgoing.lock().remove(&self.pair.id);
+        self.standbys().outgoing.lock().remove(&self.pair.id);
+        self.standbys().checks.lock().remove(&self.pair.id);
+        self.standbys().damaged.lock().retain(|name| !self.pair.members.contains(name));
         // Pods may have been waiting at the fences of a handover.
         retry_mounts(&self.mover.context, &self.mover.pods).await;
     }
@@ -153,6 +180,11 @@ impl Updater {
         }
         mover.nodes.synced().await;
         let standby = mover.nodes.get("", &pair.node).ok_or("the node is not in the cluster")?;
+        // After a failover, pods must not wait for the connection to the dead node to time out.
+        if health(Some(&standby)) != Health::Healthy {
+            self.standbys().note_comparison(&self.group(), Some(Comparison::NoResponse));
+        }
+        (self.has_images, self.verification) = (true, None);
         let Copier { process, peer, mut control } = Copier::start(ARGUMENT, &mover.context)?;
         frame::send(&mut control, &Role::Send(pair.members.clone()), &[]).await?;
         let id = format!("{ID_PREFIX}{}", pair.id);
@@ -162,10 +194,11 @@ impl Updater {
             Err(error) = mover.uplink.relay(peer, &standby, [&pair.members[0], &id]) => return Err(error),
         };
         drop(process);
+        let is_checked = self.is_checked(&group);
         // The thread outlives a cancellation, so it holds the fences and announces the outcome itself.
         let commit = move || {
             let tell = || mover.context.provision.departed.notify_one();
-            let outcome = hand_over(&mover.context.images(), &group, generation, tell);
+            let outcome = hand_over(&mover.context.images(), &group, generation, is_checked, tell);
             drop(fences);
             tell();
             mover.context.provision.standbys.changed.notify_one();
@@ -181,12 +214,22 @@ impl Updater {
         control: &mut UnixStream,
     ) -> Result<(Vec<Volume>, u64, Vec<Fence>), BoxError> {
         let (group, fences) = loop {
-            if self.update(control, None).await?.is_none() {
+            let is_updated = self.update(control, None).await?.is_some();
+            let next = Instant::now() + INTERVAL.max(std::mem::take(&mut self.last_pause) * RUN_PER_PAUSE);
+            if is_updated {
+                self.check(control, next).await?;
+            } else {
                 self.note_failure(NO_SNAPSHOT.to_owned());
             }
-            let next = Instant::now() + INTERVAL.max(std::mem::take(&mut self.last_pause) * RUN_PER_PAUSE);
-            if let Ok(fenced) = timeout_at(next, self.fence_for_handover()).await {
-                break fenced?;
+            // The group is handed over only after its check, which begins as soon as the move is requested.
+            match &self.verification {
+                Some(verification) if verification.is_over() => {
+                    if let Ok(fenced) = timeout_at(next, self.fence_for_handover()).await {
+                        break fenced?;
+                    }
+                }
+                None if is_updated => _ = timeout_at(next, self.until_move_is_requested()).await,
+                _ => sleep_until(next).await,
             }
         };
         let (images, names) = (self.mover.context.images(), self.pair.members.clone());
@@ -220,11 +263,21 @@ impl Updater {
         }
     }
 
-    /// Has the sender make one update, and pauses pods for it. Returns the bytes sent, or `None` if there was no snapshot.
+    /// Has the sender make one update. Returns the bytes sent, or `None` if there was no snapshot.
     async fn update(&mut self, control: &mut UnixStream, handover: Option<u64>) -> Result<Option<u64>, BoxError> {
         let generation = self.group().iter().map(Volume::generation).min().unwrap_or(0);
+        let Notice::Updated(bytes) = self.command(control, Command::Update { generation, handover }).await? else {
+            return Ok(None);
+        };
+        (self.failures, self.resyncing_since) = (0, None);
+        self.set_stage(Stage::Ready);
+        Ok(Some(bytes))
+    }
+
+    /// Has the sender carry out a command, and pauses pods for it. Returns the notice that ends the command.
+    async fn command(&mut self, control: &mut UnixStream, command: Command) -> Result<Notice, BoxError> {
         // An error is ignored: a sender that has ended has sent its reason first, which is read below.
-        let _ = frame::send(&mut *control, &Command { generation, handover }, &[]).await;
+        let _ = frame::send(&mut *control, &command, &[]).await;
         let mut paused_at = Instant::now();
         loop {
             let next =
@@ -243,20 +296,32 @@ impl Updater {
                     self.note_progress(sent, total);
                     continue;
                 }
-                FromSender::Notice(Notice::Updated(bytes)) => {
-                    (self.failures, self.resyncing_since) = (0, None);
-                    self.set_stage(Stage::Ready);
-                    return Ok(Some(bytes));
+                FromSender::Notice(Notice::Accepted) => {
+                    self.standbys().damaged.lock().retain(|name| !self.pair.members.contains(name));
+                    self.standbys().note_comparison(&self.group(), Some(Comparison::Accepted));
+                    continue;
                 }
-                FromSender::Notice(Notice::Skipped) => return Ok(None),
+                FromSender::Notice(Notice::Behind) => {
+                    self.standbys().note_comparison(&self.group(), Some(Comparison::Behind));
+                    return Err(format!("on the standby: {}", Rejection::Ahead).into());
+                }
+                FromSender::Notice(Notice::Unusable { member, is_damaged, why }) => {
+                    self.has_images = false;
+                    self.standbys()
+                        .damaged
+                        .lock()
+                        .extend(self.pair.members.get(member).filter(|_| is_damaged).cloned());
+                    return Err(why.into());
+                }
                 FromSender::Notice(Notice::Failed(why)) => return Err(why.into()),
+                FromSender::Notice(last) => return Ok(last),
             };
             frame::send(&mut *control, &reply, &[]).await?;
         }
     }
 
     fn note_progress(&mut self, sent: u64, total: u64) {
-        if self.mover.context.provision.standbys.outgoing.lock().get(&self.pair.id) != Some(&Stage::Ready) {
+        if self.standbys().outgoing.lock().get(&self.pair.id) != Some(&Stage::Ready) {
             self.resyncing_since.get_or_insert_with(Instant::now);
             self.set_stage(Stage::Copying { sent, total });
         }

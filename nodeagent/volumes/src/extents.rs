@@ -96,6 +96,16 @@ pub fn written(file: &File, range: Range<u64>) -> io::Result<Vec<Extent>> {
     Ok(map(file, range)?.into_iter().filter(|extent| extent.is_written).collect())
 }
 
+/// Returns how many bytes of data the file shares with no other.
+pub fn unshared_bytes(file: &File) -> io::Result<u64> {
+    let mut bytes = 0;
+    for window in windows(file.metadata()?.len()) {
+        let own = written(file, window)?.into_iter().filter(|extent| !extent.is_shared);
+        bytes += own.map(|extent| extent.range.end - extent.range.start).sum::<u64>();
+    }
+    Ok(bytes)
+}
+
 /// Returns the ranges in which two lists of extents do not have the same blocks, each with whether `new` has any there.
 pub fn differences(mut old: &[Extent], mut new: &[Extent]) -> Vec<(Range<u64>, bool)> {
     /// Drops the extents before the offset. Returns the shift at the offset, or `None` in a hole, and the offset up to which that
@@ -164,6 +174,15 @@ pub fn allocate(file: &File, Range { start, end }: Range<u64>) -> io::Result<()>
 pub fn punch(file: &File, Range { start, end }: Range<u64>) -> io::Result<()> {
     let flags = FallocateFlags::FALLOC_FL_PUNCH_HOLE | FallocateFlags::FALLOC_FL_KEEP_SIZE;
     Ok(fallocate(file, flags, start.cast_signed(), end.wrapping_sub(start).cast_signed())?)
+}
+
+/// Frees the blocks that are only preallocated, of a file that is never written to again.
+pub fn drop_preallocation(file: &File) -> io::Result<()> {
+    for window in windows(file.metadata()?.len()) {
+        let mut unused = map(file, window)?.into_iter().filter(|extent| !extent.is_written);
+        unused.try_for_each(|extent| punch(file, extent.range))?;
+    }
+    Ok(())
 }
 
 /// Allocates the holes before `length`, each by itself. For one call over the whole file, XFS would demand space also for what is

@@ -1,4 +1,4 @@
-//! Retires a primary's image when the standby has taken its place. No pod may use the volume.
+//! Gives up a primary's image when the standby has taken its place. No pod may use the volume.
 
 use std::fs::File;
 use std::io;
@@ -13,22 +13,35 @@ use keelson_volume::{Volume, primary};
 use super::copies::{Copies, Locked};
 use super::journal::write_record;
 use super::versions::generation_of;
-use crate::moves::{Departure, Transit};
+use crate::extents;
+use crate::image_files;
+use crate::moves::{Departure, Transit, UNCHECKED};
 use crate::sized::snapshots::Facts;
-use crate::sized::{Images, Slot, extents, pool};
+use crate::sized::{Images, Slot};
 
 /// Gives up the images of a group whose standby has had the last update, calls `on_commit`, and keeps them as whole copies.
-pub fn hand_over(images: &Images, group: &[Volume], generation: u64, on_commit: impl FnOnce()) -> io::Result<()> {
+/// `is_checked` says that the standby has been read back whole.
+pub fn hand_over(
+    images: &Images,
+    group: &[Volume],
+    generation: u64,
+    is_checked: bool,
+    on_commit: impl FnOnce(),
+) -> io::Result<()> {
     let (transit, time, mut left) = (Transit::new(&images.pool.create()?), Timestamp::now().as_second(), Vec::new());
     for volume @ Volume { name, uid, pair, .. } in group {
         let found = pair.clone().zip(images.find(&Slot::Volume(name.clone()))?);
         let ((pair, image), locked) = (found.ok_or(io::ErrorKind::NotFound)?, Copies(images).lock(name)?);
         images.detach(name)?;
+        if !is_checked {
+            xattr::set(images.pool.create()?.join(name), UNCHECKED, b"")?;
+        }
         transit.leave(name, uid, &Departure { generation, to: pair.node })?;
-        left.push((locked, image, Record::after_handover(volume, generation, time)));
+        left.push((name, locked, image, Record::after_handover(volume, generation, time)));
     }
     on_commit();
-    left.iter().try_for_each(|(locked, (image, mode), record)| seed(locked, image, *mode, Some(record)))
+    left.iter()
+        .try_for_each(|(name, locked, (image, mode), record)| seed(images, name, locked, image, *mode, Some(record)))
 }
 
 /// Turns the image of a volume that has failed over into the snapshot with this ID. The API server must just have shown another
@@ -37,7 +50,7 @@ pub fn set_aside(images: &Images, order: &SetAside, id: &str) -> io::Result<()> 
     let (name, root) = (&order.volume, images.pool.create()?);
     let target = images.directory(&Slot::Snapshot(id.to_owned()))?.ok_or(io::ErrorKind::InvalidInput)?;
     let Some((image, mode)) = images.find(&Slot::Volume(name.clone()))? else { return Ok(()) };
-    if pool::image_in(&target)?.is_some() || !primary::must_set_aside(order, generation_of(&image)?, false) {
+    if image_files::image_in(&target)?.is_some() || !primary::must_set_aside(order, generation_of(&image)?, false) {
         return Ok(());
     }
     let locked = Copies(images).lock(name)?;
@@ -46,21 +59,25 @@ pub fn set_aside(images: &Images, order: &SetAside, id: &str) -> io::Result<()> 
     let departure = Departure { generation: order.generation, to: order.to.clone() };
     Transit::new(&root).note_departure(name, &order.uid, &departure)?;
     Durable.create_directory(target.parent().unwrap_or(&root), 0o700)?;
-    images.detach_to(name, &target)?;
-    // A snapshot is never written to, so it needs no preallocated blocks.
-    for window in extents::windows(image.metadata()?.len()) {
-        let mut unused = extents::map(&image, window)?.into_iter().filter(|extent| !extent.is_written);
-        unused.try_for_each(|extent| extents::punch(&image, extent.range))?;
-    }
-    seed(&locked, &image, mode, None)
+    images.detach_and(name, |directory| Durable.rename(directory, &target))?;
+    extents::drop_preallocation(&image)?;
+    seed(images, name, &locked, &image, mode, None)
 }
 
 /// Creates the node's standby copy as a reflink of the image, so that the new primary sends only what differs. The image itself
 /// will not do: a mount in another namespace can still write to it.
-fn seed(locked: &Locked, image: &File, mode: Mode, record: Option<&Record>) -> io::Result<()> {
-    let (copy, path) = (pool::draft(&locked.directory)?, locked.directory.join(pool::file_name(mode)));
+fn seed(
+    images: &Images,
+    name: &str,
+    locked: &Locked,
+    image: &File,
+    mode: Mode,
+    record: Option<&Record>,
+) -> io::Result<()> {
+    let (copy, path) = (image_files::draft(&locked.directory)?, locked.directory.join(image_files::file_name(mode)));
     extents::share(image, &copy, 0..image.metadata()?.len())?;
     write_record(&copy, record)?;
+    Copies(images).retire_reflink(locked, name)?;
     Durable.remove(&path)?;
-    pool::link(&copy, &path)
+    image_files::link(&copy, &path)
 }

@@ -1,0 +1,64 @@
+//! Prepares the volumes of a restored cluster, before any client reads them. [`keelson_volume::restored`] takes the decisions.
+//!
+//! A restored store begins at the revision that is the number of its incarnation. So an object with a lower revision is as the
+//! backup had it, and is changed only once.
+
+use std::time::Duration;
+
+use keelson_objects::patch::merge_patch;
+use keelson_objects::status::StatusError;
+use keelson_process::identity::incarnation::Component;
+use keelson_volume::restored::{claim_annotations, volume_annotations};
+use serde_json::{Map, Value, json};
+
+use crate::cluster::Cluster;
+use crate::registry::Verb;
+use crate::request::Request;
+
+/// A store that takes no writes must not keep the server from starting. Nodes still retire whatever a request would discard.
+const TIMEOUT: Duration = Duration::from_secs(30);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+pub async fn prepare(cluster: &Cluster) {
+    let own = cluster.settings().node_client.as_ref().and_then(Component::of_files);
+    let incarnation = own.map_or(0, |own| own.incarnation.cast_signed());
+    // A snapshot can be restored with its own revisions, which then do not tell what is from the backup.
+    if incarnation == 0 || cluster.cache().revision() < incarnation {
+        return;
+    }
+    let annotate_both = async || {
+        annotate_all(cluster, "persistentvolumeclaims", incarnation, claim_annotations).await?;
+        annotate_all(cluster, "persistentvolumes", incarnation, volume_annotations).await
+    };
+    let retried = async {
+        while let Err(error) = annotate_both().await {
+            tracing::warn!(%error, "cannot prepare the restored volumes, trying again");
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+    };
+    if tokio::time::timeout(TIMEOUT, retried).await.is_err() {
+        tracing::error!("serving restored volumes whose pending requests are not withdrawn");
+    }
+}
+
+async fn annotate_all(
+    cluster: &Cluster,
+    resource: &str,
+    incarnation: i64,
+    decide: fn(&Value) -> Map<String, Value>,
+) -> Result<(), StatusError> {
+    let Some(kind) = cluster.registry().served_resource("", resource) else { return Ok(()) };
+    for entry in cluster.cache().snapshot(&kind).iter().filter(|entry| entry.revision() < incarnation) {
+        if decide(&entry.value()?).is_empty() {
+            continue;
+        }
+        let (namespace, name) = (entry.namespace(), entry.name());
+        let annotate = |object: &mut Value| {
+            let patch = json!({"metadata": {"annotations": decide(object)}});
+            merge_patch(object, &patch);
+            Ok(())
+        };
+        cluster.modify(&Request::own(Verb::Update, &kind, namespace, name), &kind, namespace, name, annotate).await?;
+    }
+    Ok(())
+}

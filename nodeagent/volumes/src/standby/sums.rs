@@ -1,0 +1,143 @@
+//! The checksums of what a standby was sent: eight bytes for each block of its copy, in the file `.sums/VOLUME` of the pool.
+//!
+//! They only tell which of two copies that differ is damaged. A checksum that is outdated makes the standby seem damaged, and it is
+//! then sent the primary's block, as any update would.
+
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
+
+use keelson_files::Durable;
+use keelson_volume::standby::Checks;
+use serde::{Deserialize, Serialize};
+use xattr::FileExt as _;
+
+use super::baseline::{Identity, identity};
+use super::protocol::Damaged;
+use crate::extents;
+use crate::image_files;
+use crate::moves::protocol::Checksummer;
+use crate::sized::Pool;
+use crate::untrusted::if_found;
+
+const DIRECTORY: &str = ".sums";
+/// The attribute of the file that has its [`State`].
+const STATE: &str = "user.keelson.sums";
+const BLOCK_BYTES: usize = 4096;
+const SUM_BYTES: usize = 8;
+
+#[derive(Serialize, Deserialize)]
+pub struct State {
+    /// The image to which the checksums belong.
+    image: Identity,
+    /// False while blocks may have data without a checksum, as those of a former primary do.
+    pub knows_all: bool,
+    /// The offset up to which the present check has come.
+    pub next: u64,
+    pub checks: Checks,
+}
+
+pub struct Sums {
+    file: File,
+    pub state: State,
+    checksummer: Checksummer,
+    /// The checksum of a block of zeros, which is stored as zero.
+    of_zeros: u128,
+}
+
+/// Returns the path of the checksums for a copy's directory, which lies two levels below the pool's root.
+fn path_of(directory: &Path) -> PathBuf {
+    let copies = directory.parent().unwrap_or(directory);
+    copies.with_file_name(DIRECTORY).join(directory.file_name().unwrap_or_default())
+}
+
+fn position(offset: u64) -> u64 {
+    offset / BLOCK_BYTES as u64 * SUM_BYTES as u64
+}
+
+impl Sums {
+    fn new(file: File, state: State) -> Sums {
+        // The key is fixed, since a disk does not choose its damage.
+        let checksummer = Checksummer::new(&[0; 16]);
+        Sums { file, state, of_zeros: checksummer.sum(&[0; BLOCK_BYTES]), checksummer }
+    }
+
+    /// Opens the checksums of the copy in a directory, if it has any.
+    pub fn find(directory: &Path, image: &File) -> io::Result<Option<Sums>> {
+        let Some(file) = if_found(image_files::open(&path_of(directory)))? else { return Ok(None) };
+        let state = file.get_xattr(STATE)?.and_then(|json| serde_json::from_slice::<State>(&json).ok());
+        let image = identity(image)?;
+        Ok(state.filter(|state| state.image == image).map(|state| Sums::new(file, state)))
+    }
+
+    /// Opens or creates the checksums of a locked copy, with room for all of it. `is_empty` says that it has never been written to.
+    pub fn open(pool: &Pool, directory: &Path, image: &File, is_empty: bool) -> io::Result<Sums> {
+        let length = position(image.metadata()?.len()).next_multiple_of(BLOCK_BYTES as u64);
+        if let Some(sums) = Sums::find(directory, image)? {
+            let _room = pool.make_room(length.saturating_sub(sums.file.metadata()?.len()))?;
+            return extents::fill(&sums.file, length).map(|()| sums);
+        }
+        let state = State { image: identity(image)?, knows_all: is_empty, next: 0, checks: Checks::default() };
+        let (sums, path) = (Sums::new(pool.allocate(length)?, state), path_of(directory));
+        sums.store_state()?;
+        Durable.create_directory(path.parent().unwrap_or(&path), 0o700)?;
+        Sums::forget(directory)?;
+        image_files::link(&sums.file, &path).map(|()| sums)
+    }
+
+    pub fn forget(directory: &Path) -> io::Result<()> {
+        Durable.remove(&path_of(directory))
+    }
+
+    /// Stores [`Sums::state`]. It is not synced, since a check that has forgotten its progress only repeats some of its work.
+    pub fn store_state(&self) -> io::Result<()> {
+        self.file.set_xattr(STATE, &serde_json::to_vec(&self.state)?)
+    }
+
+    pub fn sync(&self) -> io::Result<()> {
+        image_files::sync(&self.file)
+    }
+
+    fn compute(&self, data: &[u8]) -> Vec<u8> {
+        let sum = |block| ((self.checksummer.sum(block) ^ self.of_zeros) as u64).to_le_bytes();
+        data.as_chunks::<BLOCK_BYTES>().0.iter().flat_map(|block| sum(block.as_slice())).collect()
+    }
+
+    fn stored(&self, offset: u64, bytes: usize) -> io::Result<Vec<u8>> {
+        let mut stored = vec![0; bytes];
+        self.file.read_exact_at(&mut stored, position(offset)).map(|()| stored)
+    }
+
+    /// Notes the checksums of data that is written at this offset. Updates consist of whole blocks.
+    pub fn record(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        if !offset.is_multiple_of(BLOCK_BYTES as u64) {
+            return Ok(());
+        }
+        self.file.write_all_at(&self.compute(data), position(offset))
+    }
+
+    /// Takes data for right that both copies have. It writes only checksums that are missing or outdated.
+    pub fn adopt(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        let computed = self.compute(data);
+        if self.stored(offset, computed.len())? == computed {
+            return Ok(());
+        }
+        self.file.write_all_at(&computed, position(offset))
+    }
+
+    /// Returns which copy is damaged, given that the primary has other data at this offset than the standby's `data`.
+    pub fn blame(&self, offset: u64, data: &[u8]) -> io::Result<Damaged> {
+        let computed = self.compute(data);
+        let stored = self.stored(offset, computed.len())?;
+        let mut blamed = Damaged::Primary;
+        for (stored, computed) in stored.chunks(SUM_BYTES).zip(computed.chunks(SUM_BYTES)) {
+            if !self.state.knows_all && stored == [0; SUM_BYTES] {
+                blamed = Damaged::Either;
+            } else if stored != computed {
+                return Ok(Damaged::Standby);
+            }
+        }
+        Ok(blamed)
+    }
+}
