@@ -156,19 +156,22 @@ impl Updater {
                 blocking(move || images.flush(&name).and_then(|()| images.detach_wholly(&name))).await??;
             }
             self.update(control, None).await?;
-            self.command(control, Command::Repair(names.to_vec())).await
+            match self.command(control, Command::Repair(names.to_vec())).await? {
+                Notice::Repaired(1..) => Ok(()),
+                _ => Err(BoxError::from("the standby no longer has the right blocks")),
+            }
         };
         let outcome = repaired.await;
         drop(fences);
         retry_mounts(context, &mover.pods).await;
         let (reason, message) = match &outcome {
-            Ok(_) => (
+            Ok(()) => (
                 "VolumeRepaired",
                 "The volume was repaired from its standby, and its containers were restarted".to_owned(),
             ),
             Err(error) => ("VolumeNotRepaired", format!("{error}. Move the volume to {}", self.pair.node)),
         };
         names.iter().for_each(|name| self.warn(name, reason, message.clone()));
-        outcome.map(drop)
+        outcome
     }
 }

@@ -120,6 +120,10 @@ impl Updater {
         &self.mover.context.provision.standbys
     }
 
+    fn forget_damage(&self) {
+        self.standbys().damaged.lock().retain(|name| !self.pair.members.contains(name));
+    }
+
     fn group(&self) -> Vec<Volume> {
         group_of(&self.mover.volumes, &self.pair.members[0])
     }
@@ -140,6 +144,10 @@ impl Updater {
             };
             self.note_failure(format!("{:.600}", error.to_string()));
             self.standbys().note_comparison(&self.group(), self.has_images.then_some(Comparison::NoResponse));
+            // An image that a person has repaired must not stay lost while its standby is down.
+            if self.has_images {
+                self.forget_damage();
+            }
             // A resync that fails again and again must not keep both disks busy.
             let wasted = self.resyncing_since.take().filter(|_| self.failures >= QUIET_FAILURES);
             let rest = wasted.map(|since| since.elapsed().min(STALL_TIMEOUT)).unwrap_or_default();
@@ -148,7 +156,7 @@ impl Updater {
         over.cancelled().await;
         self.standbys().outgoing.lock().remove(&self.pair.id);
         self.standbys().checks.lock().remove(&self.pair.id);
-        self.standbys().damaged.lock().retain(|name| !self.pair.members.contains(name));
+        self.forget_damage();
         // Pods may have been waiting at the fences of a handover.
         retry_mounts(&self.mover.context, &self.mover.pods).await;
     }
@@ -297,7 +305,7 @@ impl Updater {
                     continue;
                 }
                 FromSender::Notice(Notice::Accepted) => {
-                    self.standbys().damaged.lock().retain(|name| !self.pair.members.contains(name));
+                    self.forget_damage();
                     self.standbys().note_comparison(&self.group(), Some(Comparison::Accepted));
                     continue;
                 }
