@@ -43,8 +43,8 @@ fn only_a_released_copy_is_freed_and_only_after_its_day() -> io::Result<()> {
 #[test]
 fn the_writes_that_a_rollback_discards_and_a_deleted_snapshot_can_be_recovered() -> io::Result<()> {
     let node = Node::new("ext4");
-    let retirement = node.images.pool.retirement();
     node.create("v", SMALL)?;
+    let retirement = node.images.pool.retirement();
     node.images.note_owner("v", &owner("1"))?;
     node.snapshot("echo early >$v/a")?;
     node.shell("echo late >$v/a; sync $v/a");
