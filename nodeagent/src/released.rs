@@ -193,14 +193,3 @@ pub mod spec {
         nodeagent_resources::spec::grace_seconds(pod, verdict.and_then(|verdict| verdict.grace))
     }
 }
-
-pub mod local_volumes {
-    use keelson_process::BoxError;
-    use nodeagent_pods::context::Context;
-    use nodeagent_resources::volumes::directories::Directories;
-
-    /// Runs until the process stops.
-    pub async fn run(context: Context, directories: Directories) -> Result<(), BoxError> {
-        crate::local_volumes::run(crate::local_volumes::watch(&context), context, directories, Default::default()).await
-    }
-}

@@ -19,11 +19,3 @@ pub mod pods {
 pub mod runtime {
     pub use nodeagent_runtime::*;
 }
-
-/// The volumes of pods.
-pub mod volumes {
-    pub use nodeagent_resources::volumes::*;
-
-    #[doc(hidden)]
-    pub use crate::released::local_volumes as keeper;
-}

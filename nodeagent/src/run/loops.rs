@@ -24,14 +24,15 @@ use super::error::Error;
 use super::settings::{self, Budget};
 use crate::eviction::{Enforcer, Evictor, Soft};
 use crate::images::collector::{self, Collector};
-use crate::moves::{self, Mover, Uplink};
 use crate::node::heartbeat::Heartbeat;
 use crate::node::object::Description;
 use crate::node::{forwarding, watch};
 use crate::options::Options;
 use crate::shutdown::Warden;
 use crate::usage::Meter;
-use crate::{cri, fencing, local_volumes, overuse, server, sharing, sized};
+use crate::volumes::moves::{self, Mover, Uplink};
+use crate::volumes::{self, overuse, sharing, sized};
+use crate::{cri, fencing, server};
 
 /// The state that the agent's loops share.
 pub struct Loops {
@@ -64,7 +65,7 @@ impl Loops {
         let pushed =
             Holder::new(Names::start(&context.client, &context.node.root_dir, &context.process.shutdown), peers);
         context.pushed = Some(pushed.clone());
-        let volumes = local_volumes::watch(&context);
+        let volumes = volumes::directories::watch(&context);
         if options.offline_cache_dir.is_some() {
             let runtime_classes =
                 Informer::start(&context.client, InformerOptions::default(), &context.process.shutdown);
@@ -171,17 +172,17 @@ impl Loops {
         });
         let upkeep = async {
             tokio::join!(
-                crate::standby::run(mover.clone()),
+                crate::volumes::standby::run(mover.clone()),
                 moves::run(mover),
                 sized::run(sized),
                 supervised!("nfs-servers", sharing::serve(context, volumes, &self.nodes)),
                 supervised!("nfs-mounts", sharing::watch_mounts(context, &self.directory)),
-                supervised!("retired-copies", crate::retired::run(context, volumes, &self.budget.thresholds)),
+                supervised!("retired-copies", crate::volumes::retired::run(context, volumes, &self.budget.thresholds)),
                 supervised!("volume-use", overuse::run(context, volumes))
             )
         };
         let removal =
-            || local_volumes::run(volumes.clone(), context.clone(), directories.clone(), self.budget.thresholds);
+            || volumes::directories::run(volumes.clone(), context.clone(), directories.clone(), self.budget.thresholds);
         tokio::try_join!(
             named("the registration of CSI drivers", supervised!("csi-registration", drivers())),
             named("the removal of volumes", supervised!("volume-removal", removal())),

@@ -32,10 +32,10 @@ use nodeagent_runtime::Runtime;
 use settings::{Budget, runtime_options};
 use tokio::sync::{Semaphore, watch};
 
-use crate::moves::Uplink;
 use crate::node::cni_config;
 use crate::options::Options;
-use crate::standby::last_update;
+use crate::volumes::moves::Uplink;
+use crate::volumes::standby::last_update;
 
 /// This many sandboxes and containers are created at once, which keeps containerd busy without overloading it.
 const PARALLEL_STARTS: usize = 10;
@@ -46,7 +46,7 @@ const RUNTIME_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs the agent until the shutdown. With `--end-pods` or `--update-standbys`, it does only that and returns.
 pub(crate) async fn run(mut options: Options, process: Process) -> Result<(), Error> {
-    let abandoned = crate::backups::Abandoned::resume_pods(&options.runtime_dir);
+    let abandoned = crate::volumes::backups::Abandoned::resume_pods(&options.runtime_dir);
     let registered = process.health.check("node-registered");
     if options.healthz_port != 0 {
         let address = SocketAddr::new(options.healthz_bind_address, options.healthz_port);

@@ -13,8 +13,8 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::service::NodeService;
-use crate::copiers::PIECE_BYTES;
-use crate::{backups, moves, standby};
+use crate::volumes::copiers::PIECE_BYTES;
+use crate::volumes::{backups, moves, standby};
 
 type Pieces = BoxStream<'static, Result<Piece, Status>>;
 

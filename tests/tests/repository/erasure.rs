@@ -14,7 +14,7 @@ const OTHER_WAYS: [&str; 7] = [
 ];
 
 const EXCEPTIONS: &[Exception] = &[
-    ("nodeagent/src/moves/incoming.rs", &["remove_tree("], "the workspace of a move that was not delivered"),
+    ("nodeagent/src/volumes/moves/incoming.rs", &["remove_tree("], "the workspace of a move that was not delivered"),
     ("nodeagent/volumes/src/moves/receiver.rs", &["remove_tree(", "Volatile.remove("], "the same"),
     ("nodeagent/volumes/src/moves/transit.rs", &["remove_tree("], "the same"),
     ("nodeagent/volumes/src/restore/mod.rs", &["remove_tree("], "the workspace of a restore"),
@@ -47,10 +47,8 @@ const EXCEPTIONS: &[Exception] = &[
 fn has_volumes(file: &str) -> bool {
     let is_below = |directory: &str| file.starts_with(&format!("nodeagent/{directory}"));
     let is_exempt = ["volumes/src/retired/", "volumes/src/untrusted/"].into_iter().any(is_below);
-    !is_exempt
-        && ["volumes/src/", "src/local_volumes", "src/moves/", "src/retired", "src/sized/", "src/standby/"]
-            .into_iter()
-            .any(is_below)
+    let loops = ["directories", "moves/", "retired", "sized/", "standby/"].map(|name| format!("src/volumes/{name}"));
+    !is_exempt && (is_below("volumes/src/") || loops.iter().any(|name| is_below(name)))
 }
 
 #[test]

@@ -108,7 +108,7 @@ impl Pages {
             "/stats/volumes" => {
                 (JSON, json!(self.directories.read(disks::measure_directories(context.clone())).await).to_string())
             }
-            "/stats/retired-copies" => (JSON, serde_json::to_string(&crate::retired::list(context).await?)?),
+            "/stats/retired-copies" => (JSON, serde_json::to_string(&crate::volumes::retired::list(context).await?)?),
             "/stats/summary" => {
                 let (disks, rates) = (disks().await, self.meter.measure(context).await?);
                 (JSON, summary::of(&sample().await?, &rates, &disks).to_string())

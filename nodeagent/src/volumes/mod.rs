@@ -1,0 +1,12 @@
+//! The agent's loops for local volumes. [`keelson_volume`] takes their decisions, and [`nodeagent_volumes`] works on the disk.
+
+pub mod backups;
+pub mod copiers;
+pub mod directories;
+pub mod moves;
+pub mod overuse;
+pub mod retired;
+pub mod sharing;
+pub mod sized;
+pub mod standby;
+mod users;
