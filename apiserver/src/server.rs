@@ -187,6 +187,7 @@ pub(crate) async fn serve(
         Box::pin(supervised!("metrics-ports", monitoring.keep())),
         Box::pin(supervised!("credentials", credentials::keep(&cluster, &options))),
         Box::pin(supervised!("service-repair", repair::keep(&cluster))),
+        Box::pin(supervised!("volume-survey", crate::controllers::survey::keep(&cluster))),
         Box::pin(supervised!("api-services", aggregation::keep(&cluster))),
         Box::pin(supervised!("image-copies", apiserver_handlers::images::keep(&cluster))),
         Box::pin(supervised!("cluster-roles", roles::keep(&cluster, || roles_check.set_ok()))),

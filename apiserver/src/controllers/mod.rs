@@ -7,3 +7,4 @@ pub(crate) mod custom;
 pub(crate) mod repair;
 pub(crate) mod restored;
 pub(crate) mod roles;
+pub(crate) mod survey;

@@ -3,14 +3,17 @@
 //! A restored store begins at the revision that is the number of its incarnation. So an object with a lower revision is as the
 //! backup had it, and is changed only once.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 use keelson_objects::patch::merge_patch;
 use keelson_objects::status::StatusError;
 use keelson_process::identity::incarnation::Component;
 use keelson_volume::restored::{claim_annotations, volume_annotations};
 use serde_json::{Map, Value, json};
 
+use crate::cache::Entry;
 use crate::cluster::Cluster;
 use crate::registry::Verb;
 use crate::request::Request;
@@ -18,10 +21,16 @@ use crate::request::Request;
 /// A store that takes no writes must not keep the server from starting. Nodes still retire whatever a request would discard.
 const TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
+const CONCURRENT_WRITES: usize = 32;
+
+/// Returns the number of the cluster's incarnation, which is 0 unless it was ever restored or recovered.
+pub fn incarnation(cluster: &Cluster) -> i64 {
+    let own = cluster.settings().node_client.as_ref().and_then(Component::of_files);
+    own.map_or(0, |own| own.incarnation.cast_signed())
+}
 
 pub async fn prepare(cluster: &Cluster) {
-    let own = cluster.settings().node_client.as_ref().and_then(Component::of_files);
-    let incarnation = own.map_or(0, |own| own.incarnation.cast_signed());
+    let incarnation = incarnation(cluster);
     // A snapshot can be restored with its own revisions, which then do not tell what is from the backup.
     if incarnation == 0 || cluster.cache().revision() < incarnation {
         return;
@@ -48,17 +57,23 @@ async fn annotate_all(
     decide: fn(&Value) -> Map<String, Value>,
 ) -> Result<(), StatusError> {
     let Some(kind) = cluster.registry().served_resource("", resource) else { return Ok(()) };
-    for entry in cluster.cache().snapshot(&kind).iter().filter(|entry| entry.revision() < incarnation) {
-        if decide(&entry.value()?).is_empty() {
-            continue;
+    let (snapshot, kind) = (cluster.cache().snapshot(&kind), &kind);
+    let annotate = |object: &mut Value| {
+        let patch = json!({"metadata": {"annotations": decide(object)}});
+        merge_patch(object, &patch);
+        Ok(())
+    };
+    let restored = stream::iter(snapshot.iter().filter(|entry| entry.revision() < incarnation)).map(Ok);
+    let change = |entry: &Arc<Entry>| {
+        let entry = entry.clone();
+        async move {
+            if decide(&entry.value()?).is_empty() {
+                return Ok(());
+            }
+            let (namespace, name) = (entry.namespace(), entry.name());
+            let request = Request::own(Verb::Update, kind, namespace, name);
+            cluster.modify(&request, kind, namespace, name, annotate).await.map(drop)
         }
-        let (namespace, name) = (entry.namespace(), entry.name());
-        let annotate = |object: &mut Value| {
-            let patch = json!({"metadata": {"annotations": decide(object)}});
-            merge_patch(object, &patch);
-            Ok(())
-        };
-        cluster.modify(&Request::own(Verb::Update, &kind, namespace, name), &kind, namespace, name, annotate).await?;
-    }
-    Ok(())
+    };
+    restored.try_for_each_concurrent(CONCURRENT_WRITES, change).await
 }

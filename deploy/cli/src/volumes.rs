@@ -153,6 +153,12 @@ pub async fn used_bytes(remote: &Remote, node: &str) -> HashMap<String, u64> {
     in_time("ask a node", NODE_TIMEOUT, remote.get(&path)).await.unwrap_or_default()
 }
 
+/// Returns a node's retired copies and leftovers, and nothing if the node does not respond.
+pub async fn retired_on(remote: &Remote, node: &str) -> Vec<Retired> {
+    let path = format!("/api/v1/nodes/{node}/proxy/stats/retired-copies");
+    in_time("ask a node", NODE_TIMEOUT, remote.get(&path)).await.unwrap_or_default()
+}
+
 #[derive(Serialize)]
 struct RetiredOn {
     node: String,
@@ -168,8 +174,7 @@ async fn retired(remote: &Remote, namespace: &str) -> Vec<RetiredOn> {
         conditions.any(|it| it["type"] == "Ready" && it["status"] == "True")
     };
     let list = async |node: &Value| {
-        let path = format!("/api/v1/nodes/{}/proxy/stats/retired-copies", meta::name(node));
-        let copies: Vec<Retired> = in_time("ask a node", NODE_TIMEOUT, remote.get(&path)).await.unwrap_or_default();
+        let copies = retired_on(remote, meta::name(node)).await;
         Vec::from_iter(copies.into_iter().map(|copy| RetiredOn { node: meta::name(node).to_owned(), copy }))
     };
     let mut all =

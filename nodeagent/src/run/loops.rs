@@ -178,6 +178,7 @@ impl Loops {
                 supervised!("nfs-servers", sharing::serve(context, volumes, &self.nodes)),
                 supervised!("nfs-mounts", sharing::watch_mounts(context, &self.directory)),
                 supervised!("retired-copies", crate::volumes::retired::run(context, volumes, &self.budget.thresholds)),
+                supervised!("volume-holds", volumes::holds::run(context, &self.directory, volumes)),
                 supervised!("volume-use", overuse::run(context, volumes))
             )
         };

@@ -14,6 +14,7 @@ use keelson_objects::storage::damage::{DATA_LOST, DATA_PRESENT};
 use keelson_objects::storage::directories::{FINALIZER, NODE};
 use keelson_objects::storage::kept::KEEP_DELETED;
 use keelson_process::BoxError;
+use keelson_volume::State;
 use nodeagent_host::machine::pressure::{Readings, Thresholds};
 use nodeagent_host::untrusted::blocking_within;
 use nodeagent_pods::context::Context;
@@ -133,7 +134,14 @@ async fn check(
         let claim = volume.spec.as_ref().and_then(|spec| spec.claim_ref.clone());
         let objects = || [reference(volume.as_ref())].into_iter().chain(claim.clone());
         let reported = before.get(&name).copied();
-        match context.provision.ensure(&context.client, directories, volume).await {
+        let ensured = context.provision.ensure(&context.client, directories, volume).await;
+        if matches!(ensured, Ok(()) | Err(provision::Error::Busy(State::Behind)))
+            && let Err(error) = context.provision.remember(&context.client, directories, volume).await
+        {
+            is_done = false;
+            tracing::info!(volume = name, %error, "cannot note the lineage of a volume, trying again");
+        }
+        match ensured {
             Ok(()) if reported.is_some() => {
                 let message = format!("The volume has its directory on node {}", context.node.name);
                 objects().for_each(|object| context.recorder.normal(&object, DATA_PRESENT, message.clone()));

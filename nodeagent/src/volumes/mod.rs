@@ -3,6 +3,7 @@
 pub mod backups;
 pub mod copiers;
 pub mod directories;
+pub mod holds;
 pub mod moves;
 pub mod overuse;
 pub mod retired;

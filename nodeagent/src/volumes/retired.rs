@@ -6,10 +6,13 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ObjectReference, PersistentVolume};
+use keelson_client::ListOptions;
 use keelson_client::informer::Informer;
 use keelson_client::local_volumes::state_of;
 use keelson_client::storage::claim_of;
+use keelson_objects::storage::directories::NODE;
 use keelson_process::BoxError;
+use keelson_volume::outdated::Held;
 use keelson_volume::retired::{Fate, Kind, Retired};
 use nodeagent_host::machine::pressure::{Readings, Thresholds};
 use nodeagent_host::untrusted::{FILE_SYSTEM_TIMEOUT, blocking, blocking_within};
@@ -33,9 +36,27 @@ async fn on_disk<T: Send + 'static>(
     blocking(move || work(&pool)).await?
 }
 
-pub async fn list(context: &Context) -> io::Result<Vec<Retired>> {
+async fn list(context: &Context) -> io::Result<Vec<Retired>> {
     let pool = context.images().pool;
     blocking_within("the retired copies", FILE_SYSTEM_TIMEOUT, move || pool.retirement().list()).await?
+}
+
+/// Lists the retired copies, and the leftovers of volumes that the API server does not show on this node.
+pub async fn list_with_leftovers(context: &Context) -> Result<Vec<Retired>, BoxError> {
+    let (images, directories) = (context.images(), context.directories());
+    // The disk is read first, because a volume's object is created before its directory.
+    let find = move || images.leftovers(|name| directories.may_be_in_use(name));
+    let mut leftovers = blocking_within("the leftovers of volumes", FILE_SYSTEM_TIMEOUT, find).await??;
+    let own = ListOptions::labels(format!("{NODE}={}", context.node.name));
+    let own = context.client.all::<PersistentVolume>().list(&own).await?.items;
+    leftovers.retain(|copy| own.iter().all(|volume| volume.metadata.name.as_ref() != Some(&copy.volume)));
+    Ok([list(context).await?, leftovers].concat())
+}
+
+/// Lists the node's whole copies, for the survey after a restore of the cluster.
+pub async fn list_held(context: &Context) -> io::Result<Vec<Held>> {
+    let images = context.images();
+    blocking_within("the copies of volumes", FILE_SYSTEM_TIMEOUT, move || images.held()).await?
 }
 
 /// Frees the oldest copy that would go anyway, because the disk is short of room. Returns false if there is none.

@@ -81,7 +81,7 @@ fn run(job: Job, images: &Images, link: &Arc<Link>, agent: &UnixStream) -> io::R
         Job::Prune { key, kept_tags, may_repack } => {
             json!(yielding(|| repository::prune(link, &key, &kept_tags, may_repack))?)
         }
-        Job::ListRetired => json!(images.pool.retirement().list()?),
+        Job::RetireLeftover { id } => json!(images.retire_leftover(&id)?),
         Job::Recover { id, name } => json!(images.pool.retirement().recover(&id, &name)?),
         Job::Erase { id } => {
             images.pool.retirement().erase(&id)?;

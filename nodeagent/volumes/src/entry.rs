@@ -80,7 +80,8 @@ impl Entry {
             Err(error) if error.raw_os_error() == Some(libc::EOPNOTSUPP) => return Ok(entry),
             names => names?,
         };
-        for name in names.filter(|name| name != SELINUX && name != crate::retired::owner::ATTRIBUTE) {
+        let left_out = [SELINUX, crate::retired::owner::ATTRIBUTE, crate::record::PERIOD];
+        for name in names.filter(|name| !left_out.iter().any(|other| name == other)) {
             let name =
                 name.into_string().map_err(|_| io::Error::other("the name of an extended attribute is not UTF-8"))?;
             entry.attributes.extend(xattr::get_deref(&own, &name)?.map(|value| (name, value)));

@@ -14,6 +14,7 @@ mod entry;
 mod extents;
 pub mod freezer;
 mod image_files;
+mod inventory;
 pub mod kernel;
 mod link;
 mod modes;

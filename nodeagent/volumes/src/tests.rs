@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
 use keelson_copier::{
-    Consistency, Copied, File, Job, Key, Kind, Lineage, Message, Request, RestoreOptions, Restored, Source, Survey,
-    frame,
+    Consistency, Copied, File, Job, Key, Kind, Message, Request, RestoreOptions, Restored, Source, Survey, frame,
 };
 use keelson_objects::storage::sized::{Mode, Shape};
+use keelson_volume::lineage::Lineage;
 use serde_json::{Value, json};
 
 use crate::sized::tests::{BLOCK, Node};

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::lineage::Lineage;
 use crate::reader::Reader;
 
 /// On a volume, until its agent has created it: its [`Source`].
@@ -53,6 +54,9 @@ pub struct Report {
     /// The last [`GROW_TO`] that the volume has reached.
     pub grown: Option<u64>,
     pub outcome: Option<Outcome>,
+    /// The lineage with which the last rollback has left the node's copy, and the generation of that copy.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rolled_back: Option<(Lineage, u64)>,
     /// A fault of the node's copy, with the generation of that copy. The agent reports it only for a volume with a standby.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub fault: Option<(Fault, u64)>,

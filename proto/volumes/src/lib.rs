@@ -2,17 +2,21 @@
 //!
 //! [`Volume`] is what a PersistentVolume says, and [`State::allows`] is the table of what may begin. [`image`], [`moves`],
 //! [`sharing`] and [`standby`] have the stored forms and their protocols. [`mover`] and [`failover`] decide for the controllers, and [`primary`] and
-//! [`replica`] for the agents. [`retired`] has the rule by which copies are freed. docs/internals/volumes.md is the overview.
+//! [`replica`] for the agents. [`retired`] has the rule by which copies are freed, [`lineage`] orders them, and [`comparison`] keeps pods from
+//! an older one. docs/internals/volumes.md is the overview.
 
 #![doc(hidden)]
 #![forbid(unsafe_code)]
 
+pub mod comparison;
 pub mod failover;
 mod health;
 pub mod image;
+pub mod lineage;
 pub mod mount_options;
 pub mod mover;
 pub mod moves;
+pub mod outdated;
 pub mod primary;
 mod reader;
 pub mod replica;

@@ -40,7 +40,18 @@ fn is_primary(volume: &Volume, node: &str) -> bool {
 /// Two states are allowed: a move lets pods start that were scheduled before it, and the node checks by itself whether its copy is
 /// lost.
 pub fn may_mount(volume: &Volume) -> Result<(), State> {
-    let is_excepted = |state: &State| matches!(state, State::Lost | State::Busy(Activity::Move, Phase::StopPods));
+    first_hold(volume, &[])
+}
+
+/// Like [`may_mount`], for the agent's own work on a copy, which does not have to be the newest.
+pub fn may_attach(volume: &Volume) -> Result<(), State> {
+    first_hold(volume, &[State::Outdated, State::Unconfirmed])
+}
+
+fn first_hold(volume: &Volume, excepted: &[State]) -> Result<(), State> {
+    let is_excepted = |state: &State| {
+        excepted.contains(state) || matches!(state, State::Lost | State::Busy(Activity::Move, Phase::StopPods))
+    };
     volume.states().find(|state| state.holds_pods() && !is_excepted(state)).map_or(Ok(()), Err)
 }
 

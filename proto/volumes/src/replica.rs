@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::lineage::Lineage;
 use crate::primary;
 use crate::retired::Fate;
 use crate::standby::{CURRENT_WITHIN, Failover, Freshness, GivenUp, Loss, Report, Stage, Verdict};
@@ -30,6 +31,14 @@ impl Version {
     }
 }
 
+/// What a primary says about the data that it sends.
+#[derive(Clone, Debug, Default)]
+pub struct Offer {
+    pub version: Option<Version>,
+    /// A primary of release 0.7.0 sends no lineage.
+    pub lineage: Option<Lineage>,
+}
+
 /// Describes a complete standby copy, and is stored on disk beside it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Record {
@@ -47,7 +56,8 @@ pub struct Record {
     pub seal: Option<u64>,
     /// The version of the copy's data, or `None` if the primary is of an earlier release that keeps no versions.
     pub version: Option<Version>,
-    /// True if the primary has since offered a version lower than this copy's.
+    pub lineage: Option<Lineage>,
+    /// True if the primary has since offered data that lacks writes of this copy.
     #[serde(default)]
     pub is_ahead: bool,
 }
@@ -109,9 +119,9 @@ pub enum Rejection {
     Ahead,
 }
 
-/// Fails if the disk shows that the grant, or the primary's version, is outdated. The copy must stay locked from this check until its
+/// Fails if the disk shows that the grant, or the primary's data, is outdated. The copy must stay locked from this check until its
 /// last update.
-pub fn accepts(grant: &Grant, offered: Option<Version>, holding: &Holding) -> Result<(), Rejection> {
+pub fn accepts(grant: &Grant, offered: &Offer, holding: &Holding) -> Result<(), Rejection> {
     if holding.image_generation.is_some() {
         return Err(Rejection::HasImage);
     }
@@ -120,18 +130,30 @@ pub fn accepts(grant: &Grant, offered: Option<Version>, holding: &Holding) -> Re
     if is_same_pair && record.seal > Some(grant.settled) {
         return Err(Rejection::Sealed);
     }
-    let is_ahead = match record.version.zip(offered) {
+    let has_later_version = match record.version.zip(offered.version) {
         Some((own, offered)) => own > offered,
         None => is_same_pair && record.generation > grant.generation,
     };
-    if is_ahead { Err(Rejection::Ahead) } else { Ok(()) }
+    let has_other_writes =
+        record.lineage.as_ref().zip(offered.lineage.as_ref()).is_some_and(|(own, it)| it.is_behind(own));
+    if has_later_version || has_other_writes { Err(Rejection::Ahead) } else { Ok(()) }
 }
 
 impl Grant {
     /// Returns the record that an update leaves.
-    pub fn record(&self, version: Option<Version>, instant: u64, time: i64, handover: Option<u64>) -> Record {
+    pub fn record(&self, Offer { version, lineage }: Offer, instant: u64, time: i64, handover: Option<u64>) -> Record {
         let (uid, pair) = (self.uid.clone(), self.pair.clone());
-        Record { uid, pair, generation: self.generation, instant, time, handover, version, ..Record::default() }
+        Record {
+            uid,
+            pair,
+            generation: self.generation,
+            instant,
+            time,
+            handover,
+            version,
+            lineage,
+            ..Record::default()
+        }
     }
 }
 
@@ -170,6 +192,12 @@ impl Holding {
         self.proof_of(volume).map(|proof| proof.time).or(self.record_of(volume).map(|record| record.time))
     }
 
+    fn lacks_rollback(&self, volume: &Volume) -> bool {
+        let rolled_back = volume.image.report.rolled_back.as_ref().filter(|it| it.1 == volume.generation());
+        let own = self.record_of(volume).and_then(|record| record.lineage.as_ref());
+        own.zip(rolled_back).is_some_and(|(own, (rolled_back, _))| own.is_behind(rolled_back))
+    }
+
     fn has_later_image(&self, volume: &Volume) -> bool {
         self.image_generation > Some(volume.generation())
     }
@@ -186,7 +214,9 @@ pub fn awaited(volume: &Volume) -> Option<&Failover> {
 /// failover was seen. Each record must be [`Record::sealed`] on disk before a consent is reported.
 pub fn verdict(failover: &Failover, group: &[Volume], holdings: &[Holding], now: Duration) -> Verdict {
     let Failover { generation, max_loss, unused_for, .. } = *failover;
+    let undoes_rollback = group.iter().zip(holdings).any(|(member, holding)| holding.lacks_rollback(member));
     let check = |loss: Loss| match (max_loss, loss.at_most) {
+        (Some(_), _) if undoes_rollback => Err("its standby's copy is from before its rollback".to_owned()),
         (Some(_), None) => Err("its standby does not know how old its copy is".to_owned()),
         (Some(limit), Some(lost)) if lost > limit => {
             Err(format!("the writes of up to {}s would be lost, and the limit is {limit:?}", lost.as_secs() + 1))
@@ -230,7 +260,8 @@ pub fn report(volume: &Volume, holding: &Holding, now: Duration) -> Report {
     let has_old_image = holding.image_generation.is_some_and(|generation| generation < volume.generation());
     let is_unconfirmed = volume.is_unconfirmed() && matches!(freshness, Freshness::Behind { .. });
     let verdict = earlier.and_then(|report| report.verdict.clone());
-    Report { freshness, has_old_image, is_unconfirmed, verdict, ..Report::default() }
+    let lacks_rollback = holding.lacks_rollback(volume);
+    Report { freshness, has_old_image, is_unconfirmed, lacks_rollback, verdict, ..Report::default() }
 }
 
 /// Returns true if the copy with this record is the one to which the volume has been switched.
@@ -254,7 +285,8 @@ pub fn fate(record: &Record, given_up: Option<&GivenUp>) -> Fate {
 }
 
 /// Returns true if the primary's data is known to continue the copy with this record, so that updates may overwrite that.
-pub fn continues(grant: &Grant, offered: Option<Version>, record: &Record) -> bool {
-    record.uid == grant.uid
-        && record.version.zip(offered).is_none_or(|(own, offered)| own.generation == offered.generation)
+pub fn continues(grant: &Grant, offered: &Offer, record: &Record) -> bool {
+    let has_same_primary = record.version.zip(offered.version).is_none_or(|(own, it)| own.generation == it.generation);
+    let by_lineage = record.lineage.as_ref().zip(offered.lineage.as_ref()).map(|(own, it)| it.continues(own));
+    record.uid == grant.uid && by_lineage.unwrap_or(has_same_primary)
 }

@@ -1,7 +1,7 @@
 //! Decides what changes in the objects of a backup before a restored cluster serves them.
 //!
-//! The disks have gone on since the backup. A request that was pending then may have been cancelled, and a standby may have newer
-//! data than its volume. Each function returns annotations to set, in which null removes.
+//! The disks have gone on since the backup. A request that was pending then may have been cancelled, and another node may have newer
+//! data than the volume's own. Each function returns annotations to set, in which null removes.
 
 use keelson_objects::meta;
 use keelson_objects::storage::sized::{OPERATION_FAILURE, ROLL_BACK_TO};
@@ -9,6 +9,7 @@ use serde_json::{Map, Value, json};
 
 use crate::image::OPERATION;
 use crate::moves;
+use crate::outdated::{SURVEY, Survey};
 use crate::standby::{ABANDONED, Abandoned, FAILOVER, REPORT, Report, Stage};
 use crate::table::Activity;
 use crate::volume::Volume;
@@ -38,6 +39,9 @@ pub fn volume_annotations(object: &Value) -> Map<String, Value> {
         let abandoned = Abandoned { generation: failover.generation, why: WHY.to_owned() };
         changes.insert(FAILOVER.into(), Value::Null);
         changes.insert(ABANDONED.into(), json!(abandoned).to_string().into());
+    }
+    if moves::is_directory_on(object, &volume.node) {
+        changes.insert(SURVEY.into(), json!(Survey::default()).to_string().into());
     }
     if volume.pair.is_some() {
         let report = Report { is_unconfirmed: true, ..volume.report.unwrap_or_default() };

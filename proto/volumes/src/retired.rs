@@ -27,6 +27,8 @@ pub enum Kind {
     CheckedStandby,
     /// A standby before its first update was complete, or the copy of a move that was not committed.
     Unfinished,
+    /// A copy in a volume's place, of which the cluster knows no volume on this node. It is retired only when a person names it.
+    Leftover,
 }
 
 impl fmt::Display for Kind {
@@ -42,6 +44,7 @@ impl fmt::Display for Kind {
             Kind::Standby => "former standby",
             Kind::CheckedStandby => "standby at a check",
             Kind::Unfinished => "unfinished copy",
+            Kind::Leftover => "leftover volume",
         })
     }
 }
@@ -62,6 +65,9 @@ pub struct Owner {
     pub namespace: String,
     pub name: String,
     pub uid: String,
+    /// When the claim's PersistentVolume was created, in seconds since the epoch.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub since: Option<i64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -118,7 +124,7 @@ mod tests {
 
     #[test]
     fn a_deletion_counts_only_for_the_claim_that_had_the_data_last() {
-        let owner = Owner { namespace: "a".into(), name: "data".into(), uid: "2".into() };
+        let owner = Owner { namespace: "a".into(), name: "data".into(), uid: "2".into(), since: None };
         for (has_period, claim, expected) in
             [(true, "2", None), (false, "2", Some(Fate::Released)), (true, "1", Some(Fate::Kept))]
         {

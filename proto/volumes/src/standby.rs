@@ -7,7 +7,7 @@
 //!
 //! 1. A claim has [`REQUEST`]. The scheduler gives each member of the group the same [`Pair`], which names the standby.
 //! 2. The primary connects (`primary::duty`). The standby reads the volumes from the API server (`replica::authorize`), locks its
-//!    copies for the length of the session, and compares generations and versions (`replica::accepts`).
+//!    copies for the length of the session, and compares generations, lineages and versions (`replica::accepts`).
 //! 3. The standby reads its CLOCK_BOOTTIME, and *then* lets the primary take a snapshot of the group and send what has changed.
 //! 4. The standby commits the changes and a `replica::Record` for all members in one step. Its copies now have all that was written
 //!    before that reading, which it remembers as a `replica::Proof`. If nothing has changed, only the proof is new. Step 3 follows.
@@ -162,6 +162,9 @@ pub struct Report {
     /// The cluster was restored, and the standby has not compared its copy with the volume since.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_unconfirmed: bool,
+    /// The copy is from before the volume's last rollback, and has the data which that has discarded.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_rollback: bool,
     #[serde(default)]
     pub checks: Checks,
 }

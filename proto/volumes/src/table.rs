@@ -48,7 +48,9 @@ pub enum State {
     Lost,
     /// The standby has later writes than the primary.
     Behind,
-    /// The cluster was restored, and the standby has yet to say whether it has later writes.
+    /// The primary has lost writes that it once had, or another node has a newer copy.
+    Outdated,
+    /// The cluster was restored, and other nodes have yet to say whether they have later writes.
     Unconfirmed,
 }
 
@@ -62,8 +64,8 @@ impl State {
             State::Busy(Move, Phase::Requested) => &[Grow, Snapshot, Pair, Unpair, Move, FailOver, Restore],
             State::Busy(Move, Phase::Prepare | Phase::StopPods) => &[Snapshot, FailOver, Restore],
             State::Busy(RollBack, _) => &[Snapshot, Clone, Pair, Unpair, FailOver, Restore],
-            State::Behind => &[Snapshot, Clone, Unpair, FailOver, Restore],
-            State::Unconfirmed => &[Snapshot, Clone, Pair, Unpair, FailOver, Restore],
+            State::Behind | State::Outdated => &[Snapshot, Clone, Unpair, FailOver, Restore],
+            State::Unconfirmed => &[Snapshot, Clone, Pair, Unpair, Convert, FailOver, Restore],
             State::Lost => &[FailOver, Restore],
             State::Busy(Move | Convert | FailOver | Restore, _) | State::Unreadable(_) => &[Restore],
         };
@@ -90,6 +92,7 @@ impl State {
             State::Unreadable(_) => "Unknown",
             State::Lost => "Lost",
             State::Behind => "Behind",
+            State::Outdated => "Outdated",
             State::Unconfirmed => "Unconfirmed",
         })
     }
@@ -111,7 +114,8 @@ impl fmt::Display for State {
             State::Busy(Restore, _) => "being restored",
             State::Lost => "lost on its node",
             State::Behind => "older than its standby",
-            State::Unconfirmed => "waiting for its standby, which may have newer data since the cluster was restored",
+            State::Outdated => "older than it has been, until `keelson volume accept` says that it may go on",
+            State::Unconfirmed => "waiting for other nodes, which may have newer data since the cluster was restored",
         })
     }
 }

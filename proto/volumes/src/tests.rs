@@ -6,8 +6,9 @@ use serde_json::json;
 
 use crate::failover::{Health, Obstacle, Situation, Step, mark, next_step};
 use crate::image::{Action, Fault, Operation};
+use crate::lineage::Lineage;
 use crate::moves::Arrival;
-use crate::replica::{self, Grant, Holding, Proof};
+use crate::replica::{self, Grant, Holding, Offer, Proof};
 use crate::standby::*;
 use crate::*;
 
@@ -29,7 +30,8 @@ impl World {
         let group = Vec::from_iter(pair.members.into_iter().map(|name| Volume { name, ..volume.clone() }));
         let grants = replica::authorize(&group, "a", "b", "p").unwrap();
         let proof = Some(Proof { generation: 0, at: Duration::ZERO, time: 0 });
-        let holding = Holding { record: Some(grants[0].record(None, 7, 0, None)), proof, image_generation: None };
+        let holding =
+            Holding { record: Some(grants[0].record(Offer::default(), 7, 0, None)), proof, image_generation: None };
         let (primary, max_loss) = (Health::Fenced, Some(60 * SECOND));
         let situation = Situation { group, primary, is_fresh: true, max_loss, ..Situation::default() };
         World { situation, grants, holdings: vec![holding; 2], now: 30 * SECOND }
@@ -66,13 +68,27 @@ impl World {
 }
 
 #[test]
+fn only_a_person_undoes_a_rollback_by_a_failover() {
+    let (before, after) = (Lineage::new(1), Lineage::new(1).branch(2));
+    for (copied, max_loss, goes_on) in
+        [(&before, Some(60 * SECOND), false), (&before, None, true), (&after, Some(60 * SECOND), true)]
+    {
+        let World { situation: Situation { mut group, .. }, mut holdings, now, .. } = World::new();
+        group[1].image.report.rolled_back = Some((after.clone(), 0));
+        holdings[1].record.as_mut().unwrap().lineage = Some(copied.clone());
+        assert_eq!(replica::report(&group[1], &holdings[1], now).lacks_rollback, *copied == before);
+        assert_eq!(replica::verdict(&mark(&group, max_loss, 1), &group, &holdings, now).outcome.is_ok(), goes_on);
+    }
+}
+
+#[test]
 fn a_failover_seals_the_copies_against_the_old_primary_and_makes_that_the_standby() {
     let mut world = World::new();
     assert_eq!(world.settle(), "b");
     let (volume, holding) = (&world.situation.group[1], &world.holdings[1]);
     assert_eq!(volume.standby(), Some("a"));
     assert!(replica::may_activate(volume, "b", holding.record.as_ref().unwrap()));
-    assert!(replica::accepts(&world.grants[1], None, holding).is_err() && !replica::may_retire(holding));
+    assert!(replica::accepts(&world.grants[1], &Offer::default(), holding).is_err() && !replica::may_retire(holding));
     assert_eq!(primary::duty(&world.situation.group, "a"), None);
 }
 
@@ -109,7 +125,10 @@ fn a_primary_that_returns_before_the_commit_keeps_the_group_and_updates_it_again
         world.situation.primary = Health::Healthy;
         assert_eq!(world.settle(), if steps < 4 { "a" } else { "b" });
         let grants = replica::authorize(&world.situation.group, "a", "b", "p");
-        assert_eq!(grants.is_some_and(|it| replica::accepts(&it[1], None, &world.holdings[1]).is_ok()), steps < 4);
+        assert_eq!(
+            grants.is_some_and(|it| replica::accepts(&it[1], &Offer::default(), &world.holdings[1]).is_ok()),
+            steps < 4
+        );
     }
 }
 
@@ -227,6 +246,7 @@ fn the_manual_has_the_table_as_it_is() {
     let busy = busy.map(|(activity, phase)| (format!("{activity:?}: {phase:?}"), State::Busy(activity, phase)));
     let others = [
         ("Behind", State::Behind),
+        ("Outdated", State::Outdated),
         ("Unconfirmed", State::Unconfirmed),
         ("Lost", State::Lost),
         ("Unreadable", State::Unreadable("")),

@@ -8,6 +8,7 @@ use serde_json::Value;
 
 use crate::image::{self, Action, Fault, Outcome};
 use crate::moves;
+use crate::outdated::{Newer, REMEMBERED, Remembered, SURVEY, Survey};
 use crate::reader::{Annotations, Reader};
 use crate::sharing::Sharing;
 use crate::standby::{
@@ -34,6 +35,8 @@ pub struct Volume {
     pub abandoned: Option<Abandoned>,
     pub superseded: Option<Superseded>,
     pub given_up: Option<GivenUp>,
+    pub remembered: Option<Remembered>,
+    pub survey: Option<Survey>,
     /// The key of an annotation that cannot be parsed.
     pub unreadable: Option<&'static str>,
 }
@@ -59,6 +62,8 @@ impl Volume {
             abandoned: reader.json(ABANDONED),
             superseded: reader.json(SUPERSEDED),
             given_up: reader.json(GIVEN_UP),
+            remembered: reader.json(REMEMBERED),
+            survey: reader.json(SURVEY),
             unreadable: reader.unreadable,
             name,
             uid,
@@ -86,7 +91,8 @@ impl Volume {
             failover.map(|phase| State::Busy(Activity::FailOver, phase)),
             self.fault().map(|_| State::Lost),
             (self.freshness() == Freshness::Ahead).then_some(State::Behind),
-            self.is_unconfirmed().then_some(State::Unconfirmed),
+            self.is_outdated().then_some(State::Outdated),
+            (self.is_unconfirmed() || self.awaits_nodes()).then_some(State::Unconfirmed),
             self.operation().map(|activity| State::Busy(activity, phase_of_operation)),
             self.moves.phase().map(|phase| State::Busy(Activity::Move, phase)),
             preparing(Activity::Populate, self.image.source.is_some()),
@@ -181,9 +187,29 @@ impl Volume {
         self.pair.is_some() && self.report.as_ref().is_some_and(|report| report.is_unconfirmed)
     }
 
+    /// Returns what is remembered of the present primary.
+    pub fn remembered(&self) -> Option<&Remembered> {
+        self.remembered.as_ref().filter(|it| it.generation == self.generation())
+    }
+
+    /// Returns a newer copy which no switch and no person has superseded.
+    pub fn newer_copy(&self) -> Option<&Newer> {
+        self.survey.as_ref()?.newer.as_ref().filter(|newer| newer.provenance.generation >= self.generation())
+    }
+
+    pub fn is_outdated(&self) -> bool {
+        self.newer_copy().is_some() || self.remembered().is_some_and(|it| it.is_lost)
+    }
+
+    /// Returns true if the cluster was restored, and nodes have yet to say whether they have a newer copy.
+    pub fn awaits_nodes(&self) -> bool {
+        self.survey.as_ref().is_some_and(|survey| !survey.is_complete)
+    }
+
     /// Returns true if the standby may have writes that the primary has lost.
     pub fn depends_on_standby(&self) -> bool {
-        self.pair.is_some() && self.states().any(|it| matches!(it, State::Lost | State::Behind | State::Unconfirmed))
+        let is_in_doubt = |state| matches!(state, State::Lost | State::Behind | State::Outdated);
+        self.pair.is_some() && (self.is_unconfirmed() || self.states().any(is_in_doubt))
     }
 
     /// Returns the volume as it is after a move or a failover. If it goes to its standby, the two nodes change places.

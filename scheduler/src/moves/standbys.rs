@@ -8,8 +8,9 @@ use keelson_client::local_volumes::{annotation_patch, image_mode, state_of};
 use keelson_client::storage::claim_of;
 use keelson_client::{Client, Patch, annotation};
 use keelson_process::BoxError;
-use keelson_volume::standby::{GIVEN_UP, GivenUp, NODE, PAIR, Pair, REPORT, REQUEST, UNPLACED};
-use serde_json::json;
+use keelson_volume::outdated::REMEMBERED;
+use keelson_volume::standby::{Freshness, GIVEN_UP, GivenUp, NODE, PAIR, Pair, REPORT, REQUEST, UNPLACED};
+use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use super::pairs::{Need, need};
@@ -129,6 +130,10 @@ async fn write(
     let mut annotations = json!({PAIR: pair, UNPLACED: why, REPORT: null});
     if let Some(given_up) = give_up(volume).filter(|_| pair.is_none() && why.is_none()) {
         annotations[GIVEN_UP] = json!(given_up);
+    }
+    // A person who gives up the newer standby has chosen the older data.
+    if pair.is_none() && state_of(volume).freshness() == Freshness::Ahead {
+        annotations[REMEMBERED] = Value::Null;
     }
     let mut patch = annotation_patch(metadata.resource_version.as_deref(), annotations);
     patch["metadata"]["labels"] = json!({NODE: pair.map(|pair| &pair.node)});

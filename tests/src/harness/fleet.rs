@@ -212,6 +212,14 @@ impl Machine {
         }
     }
 
+    /// Runs `work` while nothing changes the disk that is mounted at the machine's root.
+    pub fn while_frozen(&self, work: impl FnOnce() -> Result<()>) -> Result<()> {
+        let root = self.cluster.root().display();
+        self.shell(&format!("fsfreeze --freeze {root}"))?;
+        let outcome = work();
+        self.shell(&format!("fsfreeze --unfreeze {root}")).and(outcome)
+    }
+
     /// With words that are separated by blanks, as the admin of this server.
     pub fn kubectl(&self, words: &str) -> Result<String> {
         self.within(|| self.cluster.kubectl()?.run(words))

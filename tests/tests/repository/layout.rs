@@ -72,7 +72,7 @@ fn the_crates_under_proto_are_layered() {
     let dependencies = dependencies();
     let allowed: [(&str, &[&str]); 19] = [
         ("keelson-claims", &[]),
-        ("keelson-copier", &["keelson-objects"]),
+        ("keelson-copier", &["keelson-objects", "keelson-volume"]),
         ("keelson-files", &[]),
         ("keelson-commit", &[]),
         ("keelson-images", &[]),

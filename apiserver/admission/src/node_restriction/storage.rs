@@ -6,13 +6,13 @@ use keelson_objects::meta;
 use keelson_objects::storage::directories;
 use keelson_objects::storage::kept::KEEP_DELETED;
 use keelson_objects::storage::snapshots::{self, GIVEN_UP, SCHEDULED};
-use keelson_volume::{image, moves, sharing};
+use keelson_volume::{image, moves, outdated, sharing};
 use serde_json::{Value, json};
 
 use crate::fields::{Fields, same};
 use crate::validation::meta::unchanged;
 
-const REPORTS: [&str; 3] = [moves::REPORT, image::REPORT, sharing::SERVER];
+const REPORTS: [&str; 4] = [moves::REPORT, image::REPORT, outdated::REMEMBERED, sharing::SERVER];
 const OF_EXPANSION: [&str; 4] = ["allocatedResourceStatuses", "allocatedResources", "capacity", "conditions"];
 
 /// All but finalizers and status.
@@ -129,7 +129,7 @@ mod tests {
             let allowed = ["a", "b", "c"].map(|node| allows(node, json!({"annotations": {key: "{}"}})));
             assert_eq!(allowed, [false, key == keelson_volume::standby::REPORT, false], "{key}");
         }
-        for key in [directories::CREATE, moves::REPORT, image::REPORT] {
+        for key in [directories::CREATE, moves::REPORT, image::REPORT, outdated::REMEMBERED] {
             assert!(!allows("b", json!({"annotations": {key: "false"}})), "{key}");
         }
         assert!(!allows("b", json!({"labels": {directories::NODE: "b"}})));

@@ -2,10 +2,15 @@
 
 use std::net::SocketAddr;
 
+use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
+use keelson_objects::meta;
 use keelson_process::BoxError;
 use keelson_process::identity::Trust;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
 
+use super::agents::agent_address;
 use super::{Access, Client, Destination, body};
 use crate::cluster::Cluster;
 use crate::user::User;
@@ -45,6 +50,18 @@ pub async fn get_from_agent(
     path: &str,
 ) -> Result<Incoming, BoxError> {
     get(agent_client(cluster, node, host)?, Destination::Host { host: host.to_owned(), port }, path).await
+}
+
+/// Returns a page of a Node's agent that is JSON of at most so many bytes.
+pub async fn read_from_agent<T: DeserializeOwned>(
+    cluster: &Cluster,
+    node: &Value,
+    path: &str,
+    max_bytes: usize,
+) -> Result<T, BoxError> {
+    let address = agent_address(node).ok_or("the node has no address")?;
+    let body = get_from_agent(cluster, meta::name(node), address, path).await?;
+    Ok(serde_json::from_slice(&Limited::new(body, max_bytes).collect().await?.to_bytes())?)
 }
 
 async fn get(client: Client, destination: Destination, path: &str) -> Result<Incoming, BoxError> {

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use apiserver_history::{History, past};
 use futures::future::join_all;
-use http_body_util::{BodyExt as _, Limited};
 use keelson_objects::meta;
 use keelson_objects::status::StatusError;
 use keelson_questions::findings::{AGENT_PATH, Finding};
@@ -21,7 +20,7 @@ use tokio::time::timeout;
 use super::{View, parsed};
 use crate::model::Time;
 use crate::objects::{NODES, is_ready, mentions};
-use crate::reach::{agents, own};
+use crate::reach::own;
 use crate::request_info::RequestInfo;
 
 /// All are asked at once.
@@ -55,10 +54,8 @@ pub fn of_agents(view: &View) -> Findings {
     let asked = parsed(&nodes).filter(is_ready).take(MAX_NODES).map(|node| {
         let cluster = view.caller.cluster.clone();
         let asking = async move {
-            let name = meta::name(&node);
-            let body = own::get_from_agent(&cluster, name, agents::agent_address(&node)?, AGENT_PATH).await.ok()?;
-            let json = Limited::new(body, MAX_AGENT_BYTES).collect().await.ok()?.to_bytes();
-            Some((name.to_owned(), serde_json::from_slice(&json).ok()?))
+            let findings = own::read_from_agent(&cluster, &node, AGENT_PATH, MAX_AGENT_BYTES).await.ok()?;
+            Some((meta::name(&node).to_owned(), findings))
         };
         async { timeout(AGENT_TIMEOUT, asking).await }
     });

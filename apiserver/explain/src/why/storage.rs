@@ -56,7 +56,7 @@ fn bound(inquiry: &Inquiry, claim: &Claim) -> Finding {
     let name = &claim.spec.volume_name;
     let limit = max_data_loss(claim.annotation(REQUEST), claim.annotation(MAX_DATA_LOSS));
     let problem =
-        failover(inquiry, claim).or_else(|| lost_data(inquiry, claim, name)).or_else(|| passed_over(inquiry, claim));
+        other_copy(inquiry, claim).or_else(|| lost_data(inquiry, claim, name)).or_else(|| passed_over(inquiry, claim));
     let mut finding =
         Finding::new("is bound", problem).and(limit.clone().err().map(|why| InvalidStandby(why).of(claim)));
     finding.problems.extend(lost_node(inquiry, name));
@@ -97,8 +97,27 @@ fn standby(inquiry: &Inquiry, claim: &Claim) -> Option<(keelson_volume::Volume, 
     Some((keelson_volume::Volume::of_value(&volume), summary))
 }
 
+/// Returns a problem if the claim's own copy must not or cannot be used, and another one may take its place.
+pub fn other_copy(inquiry: &Inquiry, claim: &Claim) -> Option<Problem> {
+    failover(inquiry, claim).or_else(|| outdated(inquiry, claim))
+}
+
+fn outdated(inquiry: &Inquiry, claim: &Claim) -> Option<Problem> {
+    let name = non_empty(&claim.spec.volume_name)?;
+    let volume = keelson_volume::Volume::of_value(&inquiry.get(VOLUMES, "", name).found()?);
+    match volume.newer_copy() {
+        Some(newer) => Some(NewerCopy(newer.node.clone(), newer.id.clone().unwrap_or("ID".into())).of(claim)),
+        None if volume.is_outdated() => Some(VolumeOutdated(volume.node).of(claim)),
+        // The outage of the volume's own node matters more.
+        None => inquiry
+            .find("", &volume.node)
+            .filter(|it: &Node| volume.awaits_nodes() && it.is_ready())
+            .map(|_| AwaitsNodes.of(claim)),
+    }
+}
+
 /// Returns a problem if the claim's own node cannot serve it, and its standby has a copy.
-pub fn failover(inquiry: &Inquiry, claim: &Claim) -> Option<Problem> {
+fn failover(inquiry: &Inquiry, claim: &Claim) -> Option<Problem> {
     let (volume, summary) = standby(inquiry, claim)?;
     if volume.freshness() == Freshness::Ahead {
         return Some(StandbyAhead(summary.node?).of(claim));
@@ -120,7 +139,7 @@ pub fn volume(inquiry: &Inquiry, volume: &PersistentVolume) -> Finding {
     let problem = match &*volume.status.phase {
         "Bound" => inquiry
             .find(&volume.spec.claim_ref.namespace, &volume.spec.claim_ref.name)
-            .and_then(|claim| failover(inquiry, &claim))
+            .and_then(|claim| other_copy(inquiry, &claim))
             .or_else(|| lost_data(inquiry, volume, &volume.name))
             .or_else(|| lost_node(inquiry, &volume.name)),
         "Failed" => Some(ReclaimFailed(volume.status.message.clone()).of(volume)),

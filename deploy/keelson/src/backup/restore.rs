@@ -18,7 +18,7 @@ use keelson_supervisor::{api, keys, machine};
 use super::source::{Access, Source};
 use super::{fit, parts, put_back, trial};
 use crate::host::slot;
-use crate::volume::standbys;
+use crate::volume::accept;
 use crate::{config, store};
 
 const TRIAL_ENCRYPTION: &str = "encryption-of-the-backup.yaml";
@@ -110,7 +110,7 @@ pub async fn restore(layout: &Layout, options: &RestoreOptions, up: impl Future<
     if options.trial {
         return Ok(());
     }
-    standbys::report_after_restore(&api::client(layout)?, &options.parts.lost_nodes()).await
+    accept::report_after_restore(&api::client(layout)?, &options.parts.lost_nodes()).await
 }
 
 /// Leaves a cluster that `up` takes up.

@@ -3,7 +3,6 @@
 use clap::Args;
 use k8s_openapi::api::storage::v1::StorageClass;
 use keelson_cli::output::size;
-use keelson_cli::remote::{self, Remote};
 use keelson_cli::{Error, Result, in_time, say, volumes};
 use keelson_client::Client;
 use keelson_client::local_volumes::{annotate, image_mode, node_of};
@@ -17,7 +16,7 @@ use keelson_volume::image::{Action, OPERATION, Operation};
 use serde_json::json;
 
 use super::claims::{Bound, ClaimName};
-use super::requests::{TIMEOUT, retried};
+use super::requests::{TIMEOUT, as_admin, retried};
 use super::{operation, room};
 
 #[derive(Args)]
@@ -113,8 +112,7 @@ async fn require_class(client: &Client, name: &str) -> Result<()> {
 /// Returns the volume's size by its node's last measurement, if there is one. Checking it spares the pods a stop for a copy that
 /// cannot succeed.
 async fn used_bytes(layout: &Layout, node: &str, volume: &str) -> Option<u64> {
-    let as_admin = remote::Options { kubeconfig: Some(layout.kubeconfig("admin")), ..remote::Options::default() };
-    volumes::used_bytes(&Remote::connect(&as_admin).await.ok()?, node).await.remove(volume)
+    volumes::used_bytes(&as_admin(layout).await.ok()?, node).await.remove(volume)
 }
 
 async fn cancel(client: &Client, bound: &Bound) -> Result<()> {

@@ -26,6 +26,9 @@ pub struct Options {
     /// State that the old machine is switched off, so that its pods are deleted without its confirmation
     #[arg(long)]
     machine_is_off: bool,
+    /// Fail over although the standby's copy is from before the volume's last rollback
+    #[arg(long)]
+    undo_rollback: bool,
     /// Do not ask before the latest writes are given up; without a terminal it never does
     #[arg(long, short)]
     yes: bool,
@@ -67,6 +70,14 @@ pub async fn command(client: &Client, options: &Options) -> Result<()> {
         && !is_open(node.as_ref().and_then(api::agent_address)).await;
     let primary = if has_just_stopped { Health::Silent } else { health(node.as_ref()) };
     check_nodes(client, &key, &volume, &group, primary).await?;
+    if !options.undo_rollback && group.iter().any(|member| member.report.as_ref().is_some_and(|it| it.lacks_rollback)) {
+        return Err(Error::new(format!(
+            "nothing was changed, because the copy on {to} is from before the last rollback"
+        ))
+        .hint(format!(
+            "bring {from} back, or go on with the data that the rollback has discarded: add --undo-rollback"
+        )));
+    }
     let is_primary_up = primary == Health::Healthy;
     let claims = Vec::from_iter(members.iter().filter_map(bound_claim));
     let old_pods = async || {

@@ -1,5 +1,6 @@
 //! `keelson volume`. Each command checks what it can, writes a request, and follows it. The cluster does the work.
 
+pub mod accept;
 pub mod claims;
 mod convert;
 mod failover;
@@ -31,6 +32,8 @@ pub enum Action {
     Convert(convert::Options),
     /// Switch a claim whose node is down to its standby copy, which lacks the latest writes. Type it on a server
     Failover(failover::Options),
+    /// Let pods use a claim that is Outdated or Unconfirmed, although it may lack writes. Type it on a server
+    Accept(accept::Options),
     /// Make a new claim of a retired copy, which `keelson volumes` lists. Type it on a server
     Recover(retired::Recover),
     /// Erase retired copies at once. Type it on a server
@@ -42,6 +45,7 @@ pub async fn act(layout: &Layout, action: Action) -> Result<()> {
     match action {
         Action::Move(options) => move_claim::command(&client, &options).await,
         Action::Failover(options) => failover::command(&client, &options).await,
+        Action::Accept(options) => accept::command(&client, &options).await,
         Action::Snapshot(options) => snapshot::command(&client, &options).await,
         Action::Rollback(options) => rollback::command(&client, &options).await,
         Action::Recover(options) => retired::recover(layout, &client, &options).await,

@@ -3,7 +3,9 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use keelson_cli::remote::{self, Remote};
 use keelson_cli::{Result, in_time, retry};
+use keelson_supervisor::cluster::Layout;
 use tokio::net::TcpStream;
 
 pub const TIMEOUT: Duration = Duration::from_secs(60);
@@ -19,4 +21,9 @@ pub async fn retried<T>(what: &str, request: impl AsyncFn() -> Result<T, keelson
 pub async fn is_open(address: Option<SocketAddr>) -> bool {
     let Some(address) = address else { return false };
     matches!(tokio::time::timeout(REACH, TcpStream::connect(address)).await, Ok(Ok(_)))
+}
+
+/// Connects to the REST API, through which a node's pages are read.
+pub async fn as_admin(layout: &Layout) -> Result<Remote> {
+    Remote::connect(&remote::Options { kubeconfig: Some(layout.kubeconfig("admin")), ..Default::default() }).await
 }

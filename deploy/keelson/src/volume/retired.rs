@@ -2,7 +2,7 @@
 
 use clap::Args;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
-use keelson_cli::{Error, Result, in_time, say};
+use keelson_cli::{Error, Result, in_time, say, volumes};
 use keelson_client::local_volumes::{affinity, path_on};
 use keelson_client::nodes::is_ready;
 use keelson_client::storage::{claim_of, volume_name};
@@ -14,11 +14,11 @@ use keelson_objects::storage::{PROVISIONED_BY, directories};
 use keelson_supervisor::api;
 use keelson_supervisor::backup::volumes::copier::Agent;
 use keelson_supervisor::cluster::Layout;
-use keelson_volume::retired::Retired;
+use keelson_volume::retired::{Kind, Retired};
 use serde_json::{Value, json};
 
 use super::claims::parse_key;
-use super::requests::{TIMEOUT, retried};
+use super::requests::{TIMEOUT, as_admin, retried};
 use crate::host::prompt;
 
 /// The class of a claim that is recovered from a directory.
@@ -55,8 +55,13 @@ impl Found {
         self.node.metadata.name.as_deref().unwrap_or_default()
     }
 
+    /// Runs a job on the retired copy. A leftover is retired first.
     async fn run(&self, job: Job) -> Result<()> {
-        self.agent.run(&self.copy.id, &job, &mut []).await
+        let id = &self.copy.id;
+        if self.copy.kind == Kind::Leftover {
+            self.agent.run::<()>(id, &Job::RetireLeftover { id: id.clone() }, &mut []).await?;
+        }
+        self.agent.run(id, &job, &mut []).await
     }
 
     pub fn describe(&self) -> String {
@@ -68,7 +73,8 @@ impl Found {
 pub async fn on_node(layout: &Layout, node: Node) -> Vec<Found> {
     let list = async {
         let agent = Agent::connect(layout, &node).await?;
-        let copies: Vec<Retired> = agent.run("retired copies", &Job::ListRetired, &mut []).await?;
+        let name = node.metadata.name.as_deref().unwrap_or_default();
+        let copies = volumes::retired_on(&as_admin(layout).await?, name).await;
         Result::<_>::Ok(
             copies.into_iter().map(|copy| Found { copy, node: node.clone(), agent: agent.clone() }).collect(),
         )

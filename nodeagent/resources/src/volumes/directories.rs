@@ -104,7 +104,7 @@ impl Directories {
     /// Notes on the disk which claim has the volume's data.
     pub fn note_claim(&self, volume: &PersistentVolume) -> std::io::Result<()> {
         let is_bound = volume.status.as_ref().is_some_and(|status| status.phase.as_deref() == Some("Bound"));
-        match claim_of(volume).and_then(owner).filter(|_| is_bound && self.keeps(volume)) {
+        match owner_of(volume).filter(|_| is_bound && self.keeps(volume)) {
             Some(claim) => self.images().note_owner(identity(volume)[0], &claim),
             None => Ok(()),
         }
@@ -160,7 +160,13 @@ impl Directories {
         self.users_of(&self.path(volume).unwrap_or_default())
     }
 
-    /// The same for any path.
+    /// Returns true unless it is known that no pod has the directory or the image of this name.
+    pub fn may_be_in_use(&self, name: &str) -> bool {
+        let paths = [name, &sized::relative_path(name)].map(|relative| self.folder().join(relative));
+        paths.iter().any(|path| !self.users_of(path).is_ok_and(|users| users.is_empty()))
+    }
+
+    /// Returns the UIDs of the pods whose directories have a symlink to this path.
     pub(super) fn users_of(&self, path: &PathBuf) -> std::io::Result<Vec<String>> {
         let mut users = Vec::new();
         for pod in if_found(std::fs::read_dir(self.root.join("pods")))?.into_iter().flatten() {
@@ -206,7 +212,12 @@ impl Directories {
 
 /// Returns the claim or the VolumeSnapshot of a reference, unless that is only a reservation.
 pub fn owner(ObjectReference { namespace, name, uid, .. }: &ObjectReference) -> Option<Owner> {
-    Some(Owner { namespace: namespace.clone()?, name: name.clone()?, uid: uid.clone()? })
+    Some(Owner { namespace: namespace.clone()?, name: name.clone()?, uid: uid.clone()?, since: None })
+}
+
+pub fn owner_of(volume: &PersistentVolume) -> Option<Owner> {
+    let since = volume.metadata.creation_timestamp.as_ref().map(|time| time.0.as_second());
+    Some(Owner { since, ..owner(claim_of(volume)?)? })
 }
 
 /// Returns a volume's name and UID.

@@ -10,12 +10,13 @@ use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::PersistentVolume;
-use keelson_client::local_volumes::{shape, state_of};
+use keelson_client::local_volumes::{annotate, shape, state_of};
 use keelson_client::{Client, Patch};
 use keelson_objects::storage::backups::RESTORING;
 use keelson_objects::storage::damage::DATA_IS_GONE;
 use keelson_objects::storage::directories::CREATE;
-use keelson_volume::{Activity, Phase, State, primary};
+use keelson_volume::outdated::{REMEMBERED, Remembered};
+use keelson_volume::{Activity, Phase, State, comparison, primary};
 use nodeagent_host::machine::thresholds::Amount;
 use nodeagent_host::untrusted::{FILE_SYSTEM_TIMEOUT, blocking_within};
 use nodeagent_volumes::sized::{Images, Pool, Reserve};
@@ -53,7 +54,7 @@ pub enum Error {
 pub struct Provision {
     /// The volumes that the node had when this agent started, or has had a directory for since. `None` until they are listed.
     known: watch::Sender<Option<HashSet<String>>>,
-    /// Notified when a pod finds that a volume's directory is lost.
+    /// Notified when a pod finds that a volume's directory is lost or outdated, or has begun a new period in it.
     pub missed: Notify,
     /// Notified when a volume is found to have left for another node.
     pub departed: Notify,
@@ -103,7 +104,7 @@ impl Provision {
         let name = volume.metadata.name.clone().unwrap_or_default();
         let path = volume.spec.as_ref().and_then(|spec| spec.local.as_ref()).map(|local| local.path.clone());
         let path = path.unwrap_or_default();
-        primary::may_mount(&state_of(volume)).map_err(Error::Busy)?;
+        primary::may_attach(&state_of(volume)).map_err(Error::Busy)?;
         if self.is_fenced(&name) {
             return Err(Error::Busy(MOVING));
         }
@@ -142,8 +143,8 @@ impl Provision {
         }
     }
 
-    /// Like [`Provision::ensure`], for a pod or an NFS server. A volume with a standby also waits until its node has compared the two
-    /// copies, because its disk may have gone back in time.
+    /// Like [`Provision::ensure`], for a pod or an NFS server. The node's disk may have gone back in time, so its copy is first compared
+    /// with what the volume remembers, and with its standby.
     pub async fn ensure_for_use(
         &self,
         client: &Client,
@@ -151,10 +152,57 @@ impl Provision {
         volume: &PersistentVolume,
     ) -> Result<(), Error> {
         self.ensure(client, directories, volume).await?;
-        match self.standbys.comparison(&state_of(volume)).await {
-            Some(Comparison::Behind) => Err(Error::Busy(State::Behind)),
-            Some(Comparison::Accepted | Comparison::NoResponse) | None => Ok(()),
+        let state = state_of(volume);
+        primary::may_mount(&state).map_err(Error::Busy)?;
+        if self.standbys.comparison(&state).await == Some(Comparison::Behind) {
+            return Err(Error::Busy(State::Behind));
         }
+        if self.compare(directories, volume).await?.is_some_and(|remembered| remembered.is_lost) {
+            self.missed.notify_one();
+            return Err(Error::Busy(State::Outdated));
+        }
+        let generation = state.generation();
+        if self.on_disk(directories, volume, move |images, name| images.open_for_writing(name, generation)).await? {
+            self.missed.notify_one();
+        }
+        Ok(())
+    }
+
+    /// Has the volume remember the lineage of its copy, or that the copy has lost writes.
+    pub async fn remember(
+        &self,
+        client: &Client,
+        directories: &Directories,
+        volume: &PersistentVolume,
+    ) -> Result<(), Error> {
+        let state = state_of(volume);
+        let found = self.compare(directories, volume).await?;
+        if state.is_restoring || found.as_ref() == state.remembered() {
+            return Ok(());
+        }
+        match annotate(client, volume, json!({REMEMBERED: found})).await {
+            // After a conflict, a newer version of the volume is on its way here. An API server of release 0.7.0 forbids the write.
+            Err(error) if !error.is_conflict() && !error.is_forbidden() => Err(Error::Failed(error.to_string())),
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns what the volume should remember. That stays as it is while the node has no copy.
+    async fn compare(&self, directories: &Directories, volume: &PersistentVolume) -> Result<Option<Remembered>, Error> {
+        let (state, own) = (state_of(volume), self.on_disk(directories, volume, Images::provenance).await?);
+        Ok(own.map_or(state.remembered().cloned(), |own| comparison::remember(&state, &own)))
+    }
+
+    async fn on_disk<T: Send + 'static>(
+        &self,
+        directories: &Directories,
+        volume: &PersistentVolume,
+        work: impl FnOnce(&Images, &str) -> std::io::Result<T> + Send + 'static,
+    ) -> Result<T, Error> {
+        let (images, name) = (self.images(directories), volume.metadata.name.clone().unwrap_or_default());
+        let what = format!("the record of {name}");
+        let done = blocking_within(&what, FILE_SYSTEM_TIMEOUT, move || work(&images, &name)).await.flatten();
+        done.map_err(|error| Error::Failed(format!("cannot read or write {what}: {error}")))
     }
 
     async fn create(&self, directories: Directories, volume: PersistentVolume, path: &str) -> Result<(), Error> {

@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 /// The longest that a pod waits for a standby which neither responds nor fails.
 const COMPARISON_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What a standby has said to the version of its primary's copy.
+/// What a standby has said about its primary's copy.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Comparison {
     Accepted,
@@ -79,29 +79,7 @@ pub struct Incoming {
     pub over: CancellationToken,
     /// The volume's generation when the session began.
     pub generation: u64,
-    proof: Option<Proof>,
-    /// The ID of the volume's last rollback, and the reading of CLOCK_BOOTTIME at which this agent learned of it.
-    rollback: Option<(String, Duration)>,
-}
-
-impl Incoming {
-    pub fn set_proof(&mut self, proof: Proof) {
-        self.proof = Some(proof);
-    }
-
-    /// Returns the last proof, unless a rollback has ended since. The copy may then have the data that the rollback has discarded,
-    /// and must not take over by itself.
-    pub fn proof(&self) -> Option<Proof> {
-        self.proof.filter(|proof| self.rollback.as_ref().is_none_or(|(_, seen_at)| proof.at >= *seen_at))
-    }
-
-    /// Notes the volume's last rollback, if this is the first time that the agent sees it.
-    pub fn note_rollback(&mut self, volume: &Volume, now: Duration) {
-        let Some(outcome) = volume.image.report.outcome.as_ref().filter(|it| it.failure.is_none()) else { return };
-        if self.rollback.as_ref().is_none_or(|(id, _)| *id != outcome.id) {
-            self.rollback = Some((outcome.id.clone(), now));
-        }
-    }
+    pub proof: Option<Proof>,
 }
 
 /// Returns the members of the volume's pair that are in the cache.
@@ -127,21 +105,9 @@ pub async fn fetch(client: &Client, name: &str) -> Result<Option<PersistentVolum
 #[cfg(test)]
 mod tests {
     use futures::FutureExt as _;
-    use keelson_volume::image::Outcome;
     use keelson_volume::standby::Pair;
 
     use super::*;
-
-    #[test]
-    fn a_proof_from_before_a_rollback_does_not_count() {
-        let (mut incoming, mut volume) = (Incoming::default(), Volume::default());
-        volume.image.report.outcome = Some(Outcome { id: "1".into(), failure: None });
-        for (proved_at, now, counts) in [(1, 2, false), (3, 4, true)] {
-            incoming.set_proof(Proof { generation: 0, at: Duration::from_secs(proved_at), time: 0 });
-            incoming.note_rollback(&volume, Duration::from_secs(now));
-            assert_eq!(incoming.proof().is_some(), counts);
-        }
-    }
 
     #[tokio::test]
     async fn a_pod_waits_for_a_comparison_of_this_very_pair() {

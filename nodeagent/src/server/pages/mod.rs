@@ -33,6 +33,7 @@ use serde_json::json;
 use tonic::body::Body;
 
 use crate::usage::Meter;
+use crate::volumes::retired;
 
 const PLAIN: &str = "text/plain; charset=utf-8";
 const METRICS: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -108,7 +109,8 @@ impl Pages {
             "/stats/volumes" => {
                 (JSON, json!(self.directories.read(disks::measure_directories(context.clone())).await).to_string())
             }
-            "/stats/retired-copies" => (JSON, serde_json::to_string(&crate::volumes::retired::list(context).await?)?),
+            "/stats/retired-copies" => (JSON, serde_json::to_string(&retired::list_with_leftovers(context).await?)?),
+            keelson_volume::outdated::AGENT_PATH => (JSON, serde_json::to_string(&retired::list_held(context).await?)?),
             "/stats/summary" => {
                 let (disks, rates) = (disks().await, self.meter.measure(context).await?);
                 (JSON, summary::of(&sample().await?, &rates, &disks).to_string())

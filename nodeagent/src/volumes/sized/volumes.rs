@@ -9,6 +9,7 @@ use keelson_copier::frame;
 use keelson_objects::storage::sized::Shape;
 use keelson_process::BoxError;
 use keelson_volume::image::{Action, Operation, Outcome, REPORT, Report, Source};
+use keelson_volume::lineage::Lineage;
 use nodeagent_resources::volumes::provision::Fence;
 use nodeagent_volumes::moves::{ARGUMENT, Role};
 use nodeagent_volumes::sized::{Images, Scratch};
@@ -89,11 +90,15 @@ pub async fn operate(shared: &Shared, name: &str) -> Result<(), BoxError> {
             }
         };
         let Some(volume) = Some(shared.fetch(name).await?).filter(is_pending) else { return Ok(()) };
-        let failure = act(shared, &volume, operation.clone(), fence)
-            .await
-            .err()
-            .map(|error| format!("{:.600}", error.to_string()));
-        report(shared, &volume, |report| report.outcome = Some(Outcome { id: operation.id.clone(), failure })).await
+        let acted = act(shared, &volume, operation.clone(), fence).await;
+        let failure = acted.as_ref().err().map(|error| format!("{:.600}", error.to_string()));
+        let note = |report: &mut Report| {
+            report.outcome = Some(Outcome { id: operation.id.clone(), failure });
+            if let Ok(Some(lineage)) = acted {
+                report.rolled_back = Some((lineage, state_of(&volume).generation()));
+            }
+        };
+        report(shared, &volume, note).await
     };
     tokio::select! {
         outcome = work => outcome,
@@ -101,26 +106,31 @@ pub async fn operate(shared: &Shared, name: &str) -> Result<(), BoxError> {
     }
 }
 
+/// Returns the volume's new lineage if it was rolled back.
 async fn act(
     shared: &Shared,
     volume: &PersistentVolume,
     Operation { id, action }: Operation,
     fence: Fence,
-) -> Result<(), BoxError> {
+) -> Result<Option<Lineage>, BoxError> {
     let name = volume.metadata.name.clone().unwrap_or_default();
     let state = state_of(volume);
     state.operation().map_or(Ok(()), |own| state.may_go_on(own)).map_err(|other| format!("the volume is {other}"))?;
     match (action, shape(volume)) {
         (Action::RollBack { snapshot }, Some(shape)) => {
             // The thread outlives a cancellation, so it holds the fence.
-            shared.on_disk(&name, move |images, name| (images.roll_back(name, shape, &snapshot, &id), fence).0).await
+            let roll_back = move |images: &Images, name: &str| {
+                let _fence = fence;
+                images.roll_back(name, shape, &snapshot, &id).and_then(|()| images.begin_period(name))
+            };
+            shared.on_disk(&name, roll_back).await
         }
         (Action::RollBack { .. }, None) => Err(NO_IMAGE.into()),
         (Action::Convert { .. }, Some(_)) => Err("the volume is of the class sized already".into()),
         (Action::Convert { capacity, .. }, None) => {
             let Copier { process: _process, mut control, .. } = Copier::start(ARGUMENT, &shared.context)?;
             frame::send(&mut control, &Role::Convert { name, capacity }, &[]).await?;
-            await_done(&mut control, |_, _| {}).await
+            await_done(&mut control, |_, _| {}).await.map(|()| None)
         }
     }
 }

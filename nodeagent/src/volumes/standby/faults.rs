@@ -16,7 +16,6 @@ use nodeagent_volumes::sized::Images;
 use serde_json::json;
 
 use super::container_images;
-use crate::volumes::copiers::retry_mounts;
 use crate::volumes::moves::Mover;
 
 const POLL: Duration = Duration::from_secs(2);
@@ -27,17 +26,13 @@ fn is_watched(volume: &PersistentVolume) -> bool {
 }
 
 pub async fn run(mover: &Mover) {
-    let (mut changes, mut held) = (mover.volumes.subscribe_to(is_watched), 0);
+    let mut changes = mover.volumes.subscribe_to(is_watched);
     loop {
         let watched = Vec::from_iter(mover.volumes.store().values().filter(|it| is_watched(it)).cloned());
         for volume in &watched {
             if let Err(error) = report(mover, volume).await {
                 tracing::debug!(volume = volume.metadata.name, %error, "cannot report on a volume, trying again");
             }
-        }
-        let held_now = watched.iter().filter(|volume| state_of(volume).hold().is_some()).count();
-        if held_now < std::mem::replace(&mut held, held_now) {
-            retry_mounts(&mover.context, &mover.pods).await;
         }
         tokio::select! {
             batch = changes.batch() => if batch.is_none() { return },

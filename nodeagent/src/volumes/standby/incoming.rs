@@ -60,7 +60,7 @@ pub async fn start_receiver(
         let mut is_first = true;
         while let Some(Ok((proofs, _))) = over.run_until_cancelled(frame::receive::<Vec<Proof>>(&mut control)).await {
             for (name, proof) in names.iter().zip(proofs) {
-                provision.standbys.incoming.lock().entry(name.clone()).and_modify(|it| it.set_proof(proof));
+                provision.standbys.incoming.lock().entry(name.clone()).and_modify(|it| it.proof = Some(proof));
             }
             if std::mem::take(&mut is_first) {
                 provision.standbys.changed.notify_one();

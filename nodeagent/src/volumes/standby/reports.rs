@@ -16,7 +16,7 @@ use keelson_volume::replica::{self, Holding};
 use keelson_volume::standby::{NODE, REPORT, Report};
 use nodeagent_host::untrusted::blocking_within;
 use nodeagent_pods::context::Context;
-use nodeagent_resources::volumes::directories::owner;
+use nodeagent_resources::volumes::directories::owner_of;
 use nodeagent_resources::volumes::standbys::{Incoming, fetch, group_of};
 use nodeagent_volumes::kernel::boot_time;
 use nodeagent_volumes::standby::Copies;
@@ -74,9 +74,6 @@ pub async fn run(mover: &Mover, watched: &SetOnce<Informer<PersistentVolume>>) {
     let (mut changes, mut left_over) = (volumes.subscribe(), HashMap::new());
     while volumes.synced().await {
         let (all, mut lags) = (Vec::from_iter(volumes.store().values().cloned()), Vec::new());
-        for volume in all.iter().map(|volume| state_of(volume)).filter(|it| it.image.report.outcome.is_some()) {
-            standbys.incoming.lock().entry(volume.name.clone()).or_default().note_rollback(&volume, boot_time());
-        }
         for volume in &all {
             match report(context, volumes, volume).await {
                 Ok(lag) => lags.extend(claim_of(volume).zip(lag)),
@@ -105,7 +102,7 @@ async fn report(
     object: &PersistentVolume,
 ) -> Result<Option<f64>, BoxError> {
     let volume = state_of(object);
-    let claim = claim_of(object).and_then(owner);
+    let claim = owner_of(object);
     let read = move |copies: Copies<'_>, name: &str| {
         if copies.0.pool.has_failed() {
             return Ok(Default::default());
@@ -114,13 +111,13 @@ async fn report(
         Ok((copies.holding(name)?, copies.checks(name)?))
     };
     let (found, checks) = on_disk(context, &volume.name, read).await?;
-    let (holding, now) = (Holding { proof: session(context, &volume.name).proof(), ..found }, boot_time());
+    let (holding, now) = (Holding { proof: session(context, &volume.name).proof, ..found }, boot_time());
     let mut report = Report { checks, ..replica::report(&volume, &holding, now) };
     if let Some(failover) = replica::awaited(&volume).cloned() {
         let (group, mut proofs) = (group_of(volumes, &volume.name), Vec::new());
         for incoming in group.iter().map(|member| session(context, &member.name)) {
             incoming.over.cancel();
-            proofs.push(incoming.proof());
+            proofs.push(incoming.proof);
         }
         let now = boot_time();
         let decide = move |copies: Copies<'_>, _: &str| copies.decide(&failover, &group, &proofs, now);

@@ -1,5 +1,6 @@
 //! The state of one volume during its backup, including its newest snapshot.
 
+use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -7,15 +8,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
-use keelson_copier::{Consistency, Copied, Lineage, Source, TOP};
+use keelson_copier::{Consistency, Copied, Source, TOP};
 use keelson_objects::storage::sized::Mode;
+use keelson_volume::lineage::Lineage;
 use rustic_core::repofile::{SnapshotFile, SnapshotId};
 
 use super::pass::{self, Account, Content, Item};
-use super::provenance::{Provenance, boot_of};
+use super::provenance::Provenance;
 use crate::kernel::yielding;
 use crate::link::Link;
-use crate::record;
+use crate::record::boot_of;
 use crate::repository::{Backend, failure};
 use crate::sized::Images;
 use crate::sized::mirror::Mirror;
@@ -40,6 +42,7 @@ impl log::Log for DamagedParent {
 
 pub struct Volume<'a> {
     link: &'a Arc<Link>,
+    images: &'a Images,
     source: &'a Source,
     /// The directory that is read: the volume's own, or that of a mirror.
     directory: PathBuf,
@@ -65,7 +68,12 @@ fn readable_snapshots(backend: &Arc<Backend>, source: &Source) -> io::Result<Vec
 }
 
 impl<'a> Volume<'a> {
-    pub fn open(link: &'a Arc<Link>, images: &Images, repository: usize, source: &'a Source) -> io::Result<Volume<'a>> {
+    pub fn open(
+        link: &'a Arc<Link>,
+        images: &'a Images,
+        repository: usize,
+        source: &'a Source,
+    ) -> io::Result<Volume<'a>> {
         if log::set_logger(&DAMAGED_PARENT).is_ok() {
             log::set_max_level(log::LevelFilter::Warn);
         }
@@ -75,11 +83,15 @@ impl<'a> Volume<'a> {
         let earlier = yielding(|| readable_snapshots(&backend, source))?;
         let lineages = Vec::from_iter(earlier.iter().map(|snapshot| Provenance::of(snapshot).lineage));
         let is_image = copy.parent() != Some(&images.pool.folder);
-        let lineage = Lineage::of_next_backup(record::read(&copy).as_ref(), &lineages, is_image, rand::random());
+        let next = |found: Option<&Lineage>| Lineage::of_next_backup(found, &lineages, is_image, rand::random());
+        // The record comes first, so that no backup is ahead of its source.
+        let lineage =
+            images.change_record(&File::open(&copy)?, |found| Some(next(found)))?.unwrap_or_else(|| next(None));
         // A snapshot of another boot is no parent. All files are then read, but data that the repository has is not sent again.
         let newest = earlier.into_iter().rfind(|snapshot| Provenance::of(snapshot).boot == boot);
         Ok(Volume {
             link,
+            images,
             source,
             directory,
             copy,
@@ -177,13 +189,8 @@ impl<'a> Volume<'a> {
         if !self.copy.try_exists()? {
             return Err(io::Error::other("it has left its node during the copy"));
         }
-        // The record comes first, so that no backup is ahead of its source. Another server's backup may have advanced it further.
-        let lineage = self.provenance.lineage;
-        if !record::read(&self.copy).is_some_and(|present| present.continues(&lineage)) {
-            record::write(&self.copy, &lineage)?;
-        }
-        let recorded =
-            record::read(&self.copy).map(|present| if present.continues(&lineage) { lineage } else { present });
+        // A standby that was updated during the copy may lack writes of this backup, and must not pass for its continuation.
+        let recorded = self.images.change_record(&File::open(&self.copy)?, |found| found.map(Lineage::next_step))?;
         self.backend.publish(&snapshot.id)?;
         let summary = snapshot.summary.unwrap_or_default();
         Ok(Copied {

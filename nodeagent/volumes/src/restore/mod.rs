@@ -7,9 +7,10 @@ use std::fs::File;
 use std::io;
 use std::path::Path;
 
-use keelson_copier::{Damage, Fill, Inspection, Lineage, RestoreOptions, Restored, TOP, UNFINISHED};
+use keelson_copier::{Damage, Fill, Inspection, RestoreOptions, Restored, TOP, UNFINISHED};
 use keelson_files::Durable;
 use keelson_objects::storage::sized::{Mode, Shape};
+use keelson_volume::lineage::Lineage;
 use keelson_volume::retired::{Fate, Kind};
 
 use crate::record;

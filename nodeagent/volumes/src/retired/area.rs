@@ -34,13 +34,13 @@ pub(crate) struct Area {
 }
 
 #[derive(Clone)]
-pub(super) struct Entry {
+pub(crate) struct Entry {
     pub area: Area,
     pub path: PathBuf,
     pub copy: Retired,
 }
 
-fn new_copy(volume: &str, kind: Kind, fate: Fate) -> Retired {
+pub(crate) fn new_copy(volume: &str, kind: Kind, fate: Fate) -> Retired {
     let (id, since) = (format!("{:010x}", rand::random::<u64>() >> 24), Timestamp::now().as_second());
     let volume = format!("{volume:.MAX_VOLUME_NAME$}");
     Retired { id, kind, fate, since, volume, owner: None, shape: None, bytes: None }
@@ -64,7 +64,7 @@ impl Area {
         Area { parent: parent.to_owned() }
     }
 
-    pub(super) fn parent(&self) -> &Path {
+    pub fn parent(&self) -> &Path {
         &self.parent
     }
 
@@ -85,10 +85,13 @@ impl Area {
     /// Retires a directory of this file system, which nothing may use. Returns the copy's ID, or `None` if there is no such
     /// directory.
     pub fn retire(&self, directory: &Path, volume: &str, kind: Kind, fate: Fate) -> io::Result<Option<String>> {
+        self.retire_as(directory, new_copy(volume, kind, fate))
+    }
+
+    pub fn retire_as(&self, directory: &Path, copy: Retired) -> io::Result<Option<String>> {
         if if_found(directory.symlink_metadata())?.is_none() {
             return Ok(None);
         }
-        let copy = new_copy(volume, kind, fate);
         let path = self.path_of(&copy);
         self.create()?;
         if if_found(Durable.rename(directory, &path))?.is_none() {
@@ -115,20 +118,24 @@ impl Area {
     pub(super) fn entries(&self) -> io::Result<Vec<Entry>> {
         let mut entries = Vec::new();
         for name in image_files::names_in(&self.parent.join(RETIRED))? {
-            let Some(mut copy) = parse(&name) else { continue };
-            let path = self.parent.join(RETIRED).join(name);
-            copy.owner = owner::read(&path);
-            if self.has_images() {
-                // A reflink's directory is created before its image is linked.
-                let Some((image, mode)) = image_files::image_in(&path)? else { continue };
-                let file = image.metadata()?;
-                (copy.shape, copy.bytes) = (Some(shape_of(mode, file.len())), Some(file.blocks() * 512));
-            } else {
-                copy.bytes = xattr::get(&path, BYTES).ok().flatten().and_then(|it| serde_json::from_slice(&it).ok());
-            }
-            entries.push(Entry { area: self.clone(), path, copy });
+            let Some(copy) = parse(&name) else { continue };
+            entries.extend(self.describe(self.parent.join(RETIRED).join(name), copy)?);
         }
         Ok(entries)
+    }
+
+    /// Adds to a copy what its directory on this file system says. Returns `None` if that lacks its image.
+    pub fn describe(&self, path: PathBuf, mut copy: Retired) -> io::Result<Option<Entry>> {
+        copy.owner = owner::read(&path);
+        if self.has_images() {
+            // A reflink's directory is created before its image is linked.
+            let Some((image, mode)) = image_files::image_in(&path)? else { return Ok(None) };
+            let file = image.metadata()?;
+            (copy.shape, copy.bytes) = (Some(shape_of(mode, file.len())), Some(file.blocks() * 512));
+        } else {
+            copy.bytes = xattr::get(&path, BYTES).ok().flatten().and_then(|it| serde_json::from_slice(&it).ok());
+        }
+        Ok(Some(Entry { area: self.clone(), path, copy }))
     }
 
     /// Removes the copies whose removal was interrupted.
@@ -156,12 +163,12 @@ impl Entry {
         if self.area.has_images() { image_files::image_in(&self.path) } else { Ok(None) }
     }
 
-    pub fn set_fate(&self, fate: Fate) -> io::Result<()> {
+    pub(super) fn set_fate(&self, fate: Fate) -> io::Result<()> {
         if_found(Durable.rename(&self.path, &self.area.path_of(&Retired { fate, ..self.copy.clone() }))).map(drop)
     }
 
     /// Removes the copy, unless it has been recovered or has got another fate since it was listed.
-    pub fn free(&self) -> io::Result<()> {
+    pub(super) fn free(&self) -> io::Result<()> {
         let doomed = self.path.with_file_name(format!("{FREEING}{}", self.copy.id));
         if_found(Durable.rename(&self.path, &doomed))?.map_or(Ok(()), |()| self.area.remove(&doomed))
     }

@@ -19,8 +19,7 @@ use xattr::FileExt as _;
 use crate::extents;
 use crate::image_files;
 use crate::record;
-pub(crate) use area::Area;
-use area::Entry;
+pub(crate) use area::{Area, Entry, new_copy};
 
 /// The directories in which release 0.7.0 kept displaced copies, and the directories of converted volumes.
 const SET_ASIDE: &str = ".set-aside";
@@ -40,12 +39,12 @@ impl Retirement {
         Retirement { folder, pool_root }
     }
 
-    fn areas(&self) -> impl Iterator<Item = Area> {
+    pub(crate) fn areas(&self) -> impl Iterator<Item = Area> {
         std::iter::once(&self.folder).chain(&self.pool_root).map(|parent| Area::new(parent))
     }
 
     /// Returns all copies, the oldest first.
-    fn entries(&self) -> io::Result<Vec<Entry>> {
+    pub(crate) fn entries(&self) -> io::Result<Vec<Entry>> {
         let mut entries = self.areas().map(|area| area.entries()).collect::<io::Result<Vec<_>>>()?.concat();
         entries.sort_by_key(|entry| entry.copy.since);
         Ok(entries)
@@ -156,8 +155,8 @@ impl Retirement {
                 image_files::sync(file)?;
             }
         }
-        // Only a directory that was measured has this attribute.
-        let _ = xattr::remove(&entry.path, area::BYTES);
+        // Not each copy has these attributes.
+        let _ = [area::BYTES, record::PERIOD].map(|attribute| xattr::remove(&entry.path, attribute));
         record::begin(&entry.path)?;
         Durable.rename(&entry.path, &target)
     }

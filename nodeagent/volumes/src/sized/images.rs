@@ -349,6 +349,7 @@ impl Images {
         let Some(copy) = self.directory(&Slot::Converted(name.to_owned()))?.filter(|copy| copy.exists()) else {
             return Ok(());
         };
+        record::read(&self.pool.folder.join(name)).map_or(Ok(()), |lineage| record::write(&copy, &lineage))?;
         // The conversion has read all of the image back.
         Area::new(&self.pool.folder).retire(&self.pool.folder.join(name), name, Kind::Converted, Fate::Released)?;
         if_found(Durable.rename(&copy, &self.pool.create()?.join(name))).map(drop)

@@ -10,6 +10,7 @@ mod images;
 mod loop_device;
 pub(crate) mod mirror;
 mod mtimes;
+pub(crate) mod periods;
 pub(crate) mod pool;
 mod removal;
 pub mod snapshots;

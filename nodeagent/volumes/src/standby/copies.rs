@@ -16,6 +16,7 @@ use super::journal::{self, read_record, write_record};
 use super::sums::Sums;
 use super::versions::generation_of;
 use crate::image_files;
+use crate::record;
 use crate::retired::{Area, owner};
 use crate::sized::pool::STANDBYS;
 use crate::sized::{GENERATION, Images, Slot};
@@ -104,10 +105,11 @@ impl Copies<'_> {
         if chosen()?.is_none() || self.0.has_volume(name)? {
             return Ok(());
         }
-        let (Some(locked), Some((image, _))) = (if_found(self.lock(name))?, chosen()?) else { return Ok(()) };
+        let (Some(locked), Some((image, copy))) = (if_found(self.lock(name))?, chosen()?) else { return Ok(()) };
         image.set_len(image.metadata()?.len().max(length))?;
         image.set_xattr(GENERATION, volume.generation().to_string().as_bytes())?;
         image_files::sync(&image)?;
+        copy.lineage.map_or(Ok(()), |lineage| record::write(&locked.directory, &lineage))?;
         self.forget_checks(&locked, name)?;
         Durable.rename(&locked.directory, &self.0.pool.create()?.join(name))
     }

@@ -8,7 +8,7 @@ use std::os::unix::fs::FileExt as _;
 use jiff::Timestamp;
 use keelson_files::Durable;
 use keelson_objects::storage::sized::Shape;
-use keelson_volume::replica::{self, Grant, Record, Rejection, Version};
+use keelson_volume::replica::{self, Grant, Offer, Record, Rejection, Version};
 use keelson_volume::retired::{Fate, Kind};
 
 use super::copies::{Copies, Locked};
@@ -43,7 +43,8 @@ impl Member {
         let (locked, mut holding) = (copies.lock(&grant.name)?, copies.holding(&grant.name)?);
         // Restored objects can name the right primary with too low a generation.
         grant.generation = generation.max(sent.generation);
-        let accepted = replica::accepts(&grant, sent.version, &holding);
+        let offered = Offer { version: sent.version, lineage: sent.lineage };
+        let accepted = replica::accepts(&grant, &offered, &holding);
         if accepted == Err(Rejection::Ahead)
             && let Some((image, record)) = copies.whole(&grant.name)?.filter(|(_, record)| !record.is_ahead)
         {
@@ -55,7 +56,7 @@ impl Member {
         }
         let present = image_files::image_in(&locked.directory)?.map(|(_, mode)| mode);
         let is_foreign =
-            |record: &mut Record| present != Some(shape.mode) || !replica::continues(&grant, sent.version, record);
+            |record: &mut Record| present != Some(shape.mode) || !replica::continues(&grant, &offered, record);
         if holding.record.take_if(is_foreign).is_some() {
             copies.retire_reflink(&locked, &grant.name)?;
         }

@@ -26,6 +26,7 @@ use keelson_copier::frame;
 
 use crate::sized::Images;
 pub use copies::Copies;
+pub(crate) use journal::read_record;
 pub use protocol::{Checked, Command, Damaged, Notice, Role};
 pub use step_down::{hand_over, set_aside};
 pub use versions::pin_version;

@@ -6,8 +6,8 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
 use std::time::Duration;
 
-use keelson_copier::Lineage;
 use keelson_objects::storage::sized::Shape;
+use keelson_volume::lineage::Lineage;
 use keelson_volume::replica::{Grant, Version};
 use serde::{Deserialize, Serialize};
 
@@ -72,7 +72,7 @@ pub struct Checked {
 /// What a sender tells its agent, beside the [requests](crate::agent::Request) for a pause.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 pub enum Notice {
-    /// The standby has compared versions, and has no later writes than the primary.
+    /// The standby has compared the two copies, and has no later writes than the primary.
     Accepted,
     /// Reports the bytes sent and to send.
     Progress {
@@ -105,6 +105,7 @@ pub struct Image {
     pub generation: u64,
     /// The version of the image's data, or `None` from a primary of an earlier release.
     pub version: Option<Version>,
+    pub lineage: Option<Lineage>,
 }
 
 /// A message from the sender to the receiver. Members are identified by their index. All messages but `Data` get a
@@ -135,9 +136,6 @@ pub enum Message {
         member: usize,
         offset: u64,
     },
-    /// Has the lineage that each member had before the last update. After a failover, backups so tell whether the standby has their
-    /// data.
-    Lineages(Vec<Option<Lineage>>),
     /// Begins an update. The receiver reads its clock, and the sender takes its snapshot only after the reply.
     Open,
     Unchanged,
@@ -146,6 +144,8 @@ pub enum Message {
         bytes: Vec<u64>,
         #[serde(default)]
         versions: Vec<Version>,
+        #[serde(default)]
+        lineages: Vec<Option<Lineage>>,
         handover: Option<u64>,
     },
     /// Carries a piece of an update as the frame's payload.

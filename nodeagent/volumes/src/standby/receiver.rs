@@ -8,14 +8,14 @@ use jiff::Timestamp;
 use keelson_copier::frame;
 use keelson_files::Volatile;
 use keelson_objects::storage::sized::Shape;
-use keelson_volume::replica::{Grant, Proof, Version};
+use keelson_volume::lineage::Lineage;
+use keelson_volume::replica::{Grant, Offer, Proof};
 
 use super::journal::{self, Journal};
 use super::member::Member;
 use super::protocol::{COMPARED_BYTES, Message, Welcome, checksums};
 use crate::kernel::boot_time;
 use crate::moves::protocol::{Checksummer, Reply};
-use crate::record;
 use crate::sized::{Images, pool};
 
 fn out_of_order() -> io::Error {
@@ -105,17 +105,16 @@ impl<'a> Receiver<'a> {
                 (Message::Read { member, offset }, _) if is_updated => {
                     payload = self.member(member, offset)?.read_if_intact(offset)?;
                 }
-                (Message::Lineages(lineages), _) if is_updated => {
-                    for (member, lineage) in self.members.iter().zip(&lineages) {
-                        lineage.iter().try_for_each(|lineage| record::write(&member.locked.directory, lineage))?;
-                    }
-                }
                 (Message::Open, _) => opened = Some((boot_time(), Timestamp::now().as_second())),
                 (Message::Unchanged, Some((at, time))) if is_updated => self.prove(agent, at, time)?,
-                (Message::Update { bytes, versions, handover }, Some((at, time)))
-                    if bytes.len() == self.members.len() =>
+                (Message::Update { bytes, versions, lineages, handover }, Some((at, time)))
+                    if bytes.len() == self.members.len() && lineages.iter().flatten().all(Lineage::is_valid) =>
                 {
-                    self.update(&mut input, &bytes, &versions, time, handover)?;
+                    let offer = |index: usize| Offer {
+                        version: versions.get(index).copied(),
+                        lineage: lineages.get(index).cloned().flatten(),
+                    };
+                    self.update(&mut input, &bytes, offer, time, handover)?;
                     is_updated = true;
                     self.prove(agent, at, time)?;
                 }
@@ -133,14 +132,14 @@ impl<'a> Receiver<'a> {
         &mut self,
         input: impl Read,
         bytes: &[u64],
-        versions: &[Version],
+        offer: impl Fn(usize) -> Offer,
         time: i64,
         handover: Option<u64>,
     ) -> io::Result<()> {
         let (instant, mut journals) = (rand::random(), Vec::new());
         for (index, (member, &bytes)) in self.members.iter().zip(bytes).enumerate() {
             let room = if member.is_whole { bytes.min(member.length + member.length / 16) } else { 0 };
-            let header = (member.grant.record(versions.get(index).copied(), instant, time, handover), self.key);
+            let header = (member.grant.record(offer(index), instant, time, handover), self.key);
             journals.push(Journal::new(&self.images.pool, &header, room)?);
         }
         self.reply(&[])?;

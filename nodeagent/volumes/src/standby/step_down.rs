@@ -16,6 +16,7 @@ use super::versions::generation_of;
 use crate::extents;
 use crate::image_files;
 use crate::moves::{Departure, Transit, UNCHECKED};
+use crate::record;
 use crate::sized::snapshots::Facts;
 use crate::sized::{Images, Slot};
 
@@ -33,6 +34,8 @@ pub fn hand_over(
         let found = pair.clone().zip(images.find(&Slot::Volume(name.clone()))?);
         let ((pair, image), locked) = (found.ok_or(io::ErrorKind::NotFound)?, Copies(images).lock(name)?);
         images.detach(name)?;
+        // The copy keeps its lineage for a failover that comes before its first update.
+        record::read(&images.pool.create()?.join(name)).map_or(Ok(()), |it| record::write(&locked.directory, &it))?;
         if !is_checked {
             xattr::set(images.pool.create()?.join(name), UNCHECKED, b"")?;
         }

@@ -5,9 +5,11 @@ use std::os::unix::fs::FileExt as _;
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
-use keelson_copier::{Lineage, frame};
+use keelson_copier::frame;
+use keelson_volume::lineage::Lineage;
 use keelson_volume::moves::Arrival;
-use keelson_volume::replica::{self, Grant};
+use keelson_volume::outdated::{self, Held, Provenance};
+use keelson_volume::replica::{self, Grant, Offer};
 use keelson_volume::retired::{Fate, Kind};
 use keelson_volume::standby::{Freshness, GivenUp, Pair, SetAside};
 use keelson_volume::{Volume, failover};
@@ -171,7 +173,8 @@ fn a_crash_at_any_step_of_an_update_leaves_one_instant() -> io::Result<()> {
         let (before, data) = (read(&b, Slot::Standby)[0][0], [10 + steps as u8]);
         let directories = NAMES.map(|name| Copies(&b.images).lock(name).unwrap().directory);
         for (directory, grant) in directories.iter().zip(grants()).take(steps) {
-            let mut journal = Journal::new(&b.images.pool, &(grant.record(None, steps as u64, 0, None), KEY), 999)?;
+            let mut journal =
+                Journal::new(&b.images.pool, &(grant.record(Offer::default(), steps as u64, 0, None), KEY), 999)?;
             journal.append(&Piece { offset: 0, checksum: Checksummer::new(&KEY).sum(&data) }, &data)?;
             journal.prepare(directory)?;
         }
@@ -193,12 +196,13 @@ fn an_update_that_leaves_its_copies_changes_nothing() {
     let (a, b) = synced_pair();
     for (member, offset) in [(2, 0), (0, BLOCK.capacity), (0, u64::MAX), (1, 0)] {
         with_receiver(&b, |peer| {
-            let images = NAMES.map(|_| Image { length: BLOCK.capacity, generation: 0, version: None }).into();
+            let images =
+                NAMES.map(|_| Image { length: BLOCK.capacity, generation: 0, version: None, lineage: None }).into();
             let checksum = Checksummer::new(&KEY).sum(b"x");
             let data = |member, offset| Message::Data { member, piece: Piece { offset, checksum } };
             let (begin, update) = (
                 Message::Begin { key: KEY, images, makes_checks: false },
-                Message::Update { bytes: vec![999, 0], versions: Vec::new(), handover: None },
+                Message::Update { bytes: vec![999, 0], versions: Vec::new(), lineages: Vec::new(), handover: None },
             );
             for message in [begin, Message::Open, update, data(0, 0), data(member, offset), Message::Commit] {
                 frame::write(&peer, &message, &[b"x"]).unwrap();
@@ -400,14 +404,58 @@ fn a_copy_of_another_history_is_retired_before_it_is_overwritten() -> io::Result
 #[test]
 fn a_standby_does_not_pass_for_a_backup_that_was_taken_after_its_last_update() -> io::Result<()> {
     let (a, b) = synced_pair();
-    let (primary, standby) = (a.images.pool.create()?.join("v"), b.images.pool.create()?.join(".standby/v"));
-    let next = |directory: &std::path::Path, backups: &[Lineage]| {
-        Lineage::of_next_backup(record::read(directory).as_ref(), backups, true, 7)
-    };
-    let backup = [next(&primary, &[])];
-    record::write(&primary, &backup[0])?;
-    assert!(!next(&standby, &backup).continues(&backup[0]));
+    let primary = std::fs::File::open(a.images.pool.create()?.join("v"))?;
+    let copied = || Copies(&b.images).holding("v").unwrap().record.unwrap().lineage.unwrap();
+    session(&a, &b, |update| {
+        update();
+        let backup = a.images.change_record(&primary, |found| found.map(Lineage::next_step))?.unwrap();
+        assert!(copied().is_behind(&backup));
+        assert_eq!(update(), Notice::Updated(0));
+        assert!(copied().continues(&backup));
+        io::Result::Ok(())
+    })?;
+    let last = copied();
+    Copies(&b.images).decide(&failover::mark(&group(), None, 7), &group(), &[None; 2], Duration::ZERO)?;
+    Copies(&b.images).activate(&group()[0].switched("b", Arrival { generation: 7, at: 0 }), "b", 0)?;
+    assert_eq!(b.images.provenance("v")?, Some(Provenance { generation: 7, lineage: Some(last) }));
+    Ok(())
+}
+
+#[test]
+fn an_older_disk_does_not_replace_the_copies_by_a_later_generation() -> io::Result<()> {
+    let (a, b) = synced_pair();
+    let in_pool = |line: &str| a.shell(&format!("cd disk/volumes/.sized/images && {line}"));
+    assert_eq!([a.images.open_for_writing("w", 0)?, a.images.open_for_writing("w", 0)?], [true, false]);
+    in_pool("cp -a w .earlier");
+    write(&a, "w", 0, b"later");
     assert!(matches!(session(&a, &b, |update| update()), Notice::Updated(_)));
-    assert!(next(&standby, &backup).continues(&backup[0]));
+
+    // While the standby is away, the older disk is used, is backed up often, and fails over to this node.
+    in_pool("mv w .later && mv .earlier w");
+    assert!(a.images.open_for_writing("w", 0)?);
+    let (directory, image) = (a.images.pool.create()?.join("w"), a.images.find(&Slot::Volume("w".into()))?.unwrap().0);
+    record::write(&directory, &(0..9).fold(record::read(&directory).unwrap(), |lineage, _| lineage.next_step()))?;
+    xattr::FileExt::set_xattr(&image, crate::sized::GENERATION, b"7")?;
+    assert_eq!(session(&a, &b, |update| update()), Notice::Behind);
+    Ok(())
+}
+
+#[test]
+fn a_node_names_its_copies_and_retires_a_leftover_only_by_its_id() -> io::Result<()> {
+    let (a, b) = synced_pair();
+    let of_v = |node: &Node| node.images.held().unwrap().into_iter().find(|held| held.volume == "v").unwrap();
+    let (primary, standby) = (of_v(&a), of_v(&b));
+    assert_eq!((primary.role, standby.role), (outdated::Role::Primary, outdated::Role::Standby));
+    assert_eq!(primary.provenance, standby.provenance);
+    Copies(&b.images).retire("v", None)?;
+    assert_eq!(Held { id: None, ..of_v(&b) }, Held { role: outdated::Role::Retired, ..standby });
+
+    let [leftover] = &a.images.leftovers(|name| name == "w")?[..] else { panic!("there is one leftover") };
+    a.images.retire_leftover("0000000000")?;
+    assert_eq!(a.images.pool.retirement().list()?, []);
+    a.images.retire_leftover(&leftover.id)?;
+    assert_eq!(of_v(&a), Held { role: outdated::Role::Retired, ..primary });
+    a.images.pool.retirement().recover(&leftover.id, "x")?;
+    assert!(a.images.has_volume("x")? && a.images.has_volume("w")?);
     Ok(())
 }

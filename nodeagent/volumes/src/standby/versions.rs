@@ -1,12 +1,14 @@
-//! The version that a primary keeps beside its image, so that the standby can tell whether the image has gone back in time.
+//! The version and the lineage that a primary keeps beside its image, so that the standby can tell whether the image has gone back in time.
 
 use std::fs::File;
 use std::io;
 
+use keelson_volume::lineage::Lineage;
 use keelson_volume::replica::Version;
 use xattr::FileExt as _;
 
 use crate::image_files;
+use crate::record;
 use crate::sized::{GENERATION, Images, Slot};
 
 /// The attribute that has the version of the last update. It is on the image's directory, and so outlasts a rollback.
@@ -44,6 +46,21 @@ impl<'a> Stamp<'a> {
         let directory = File::open(images.directory(&Slot::Volume(name.to_owned()))?.ok_or(io::ErrorKind::NotFound)?)?;
         let version = Version::first_of(image_generation).max(read(&directory, VERSION)?);
         Ok(Stamp { images, name: name.to_owned(), directory, version })
+    }
+
+    pub fn lineage(&self) -> Option<Lineage> {
+        record::of_directory(&self.directory)
+    }
+
+    /// Takes a step, and returns the lineage of a snapshot before which the volume had `found`. If a backup or a rollback has come
+    /// in between, the snapshot may lack their data, and so gets no step.
+    pub fn step_from(&self, found: Option<Lineage>) -> io::Result<Option<Lineage>> {
+        let (next, mut is_unchanged) = (found.as_ref().map(Lineage::next_step), false);
+        let stored = self.images.change_record(&self.directory, |present| {
+            is_unchanged = present == found.as_ref();
+            next.filter(|_| is_unchanged)
+        })?;
+        Ok(if is_unchanged { stored } else { found })
     }
 
     /// Makes [`Stamp::version`] durable. Waits while the version is pinned, and fails if the volume has left the node.

@@ -10,7 +10,6 @@
 #![forbid(unsafe_code)]
 
 pub mod frame;
-mod lineage;
 mod restores;
 
 use std::collections::BTreeSet;
@@ -19,9 +18,9 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use keelson_objects::storage::sized::Shape;
+use keelson_volume::lineage::Lineage;
 use serde::{Deserialize, Serialize};
 
-pub use lineage::{Lineage, Verdict};
 pub use restores::{Damage, Fill, Inspection, Reply, RestoreOptions, Restored, Size, Survey};
 
 /// The first argument of `nodeagent` that makes it a copier. The second is the folder that has the volumes.
@@ -61,8 +60,8 @@ pub enum Job {
     Verify { key: Key, snapshot: String, path: String },
     /// Deletes the snapshots that have none of these tags, and their data. Returns how many remain.
     Prune { key: Key, kept_tags: BTreeSet<String>, may_repack: bool },
-    /// Returns the node's retired copies.
-    ListRetired,
+    /// Retires the leftover with this ID, if the node still has it.
+    RetireLeftover { id: String },
     /// Makes the retired copy with this ID the volume of this name.
     Recover { id: String, name: String },
     /// Erases the retired copy with this ID, because a person has said so.

@@ -1,8 +1,7 @@
 //! The arguments and the results of the jobs that a restore consists of.
 
+use keelson_volume::lineage::Lineage;
 use serde::{Deserialize, Serialize};
-
-use crate::lineage::Lineage;
 
 const BLOCK_BYTES: u64 = 4096;
 /// An inode of XFS takes 512 bytes, and the rest is for the entry in its directory.

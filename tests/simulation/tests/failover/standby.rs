@@ -6,7 +6,7 @@ use std::time::Duration;
 use keelson_fencing::takeover::Stage;
 use keelson_volume::failover::{Health, Situation, Step, next_step};
 use keelson_volume::moves::Arrival;
-use keelson_volume::replica::{self, Holding, Proof};
+use keelson_volume::replica::{self, Holding, Offer, Proof};
 use keelson_volume::standby::{Report, SetAside};
 use keelson_volume::{Volume, primary};
 
@@ -72,7 +72,7 @@ fn open_session(world: &mut World, node: usize) {
     // Anything can happen between the read and the lock.
     world.send(node, node, move |world| {
         let mut members = grants.iter().zip(&world.machines[node].holdings);
-        if members.all(|(grant, holding)| replica::accepts(grant, None, holding).is_ok()) {
+        if members.all(|(grant, holding)| replica::accepts(grant, &Offer::default(), holding).is_ok()) {
             world.memory(node).session.get_or_insert(Rc::new(Session { primary: 1 - node, grants }));
         }
     });
@@ -96,7 +96,7 @@ fn pull(world: &mut World, node: usize, session: Rc<Session>) {
             let machine = &mut world.machines[node];
             machine.copied_at = taken_at;
             for (grant, holding) in session.grants.iter().zip(&mut machine.holdings) {
-                holding.record = Some(grant.record(None, taken_at.as_millis() as u64, 0, None));
+                holding.record = Some(grant.record(Offer::default(), taken_at.as_millis() as u64, 0, None));
                 holding.proof = Some(Proof { generation: grant.generation, at, time: at.as_secs() as i64 });
             }
         });

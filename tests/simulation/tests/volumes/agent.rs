@@ -4,7 +4,7 @@
 use keelson_volume::image::{Fault, Outcome};
 use keelson_volume::moves::{Report, Stage};
 use keelson_volume::primary::{self, Duty};
-use keelson_volume::replica::{self, Proof, Record, Rejection, Version};
+use keelson_volume::replica::{self, Offer, Proof, Record, Rejection, Version};
 use keelson_volume::{Activity, next_generation};
 
 use crate::world::{Bug, Image, NAMES, World, index};
@@ -74,14 +74,15 @@ pub fn update_standby(world: &mut World) -> bool {
     let is_free = world.has_disk(node) && world.has_disk(standby) && world.machines[node].memory.delivered.is_none();
     let Some(mut image) = world.machines[node].disk.image.filter(|_| is_free) else { return false };
     if let Some((grant, sent, handover)) = begun.filter(|it| it.0.pair == pair.id) {
-        world.machines[standby].disk.copy = Some((sent.data, grant.record(Some(sent.version), 0, 0, handover)));
+        let offer = Offer { version: Some(sent.version), lineage: None };
+        world.machines[standby].disk.copy = Some((sent.data, grant.record(offer, 0, 0, handover)));
         world.machines[standby].memory.proof = Some(Proof { generation: grant.generation, at: now, time: 0 });
         world.machines[node].memory.delivered = handover.map(|generation| (standby, generation));
         return handover.is_some();
     }
     let grant = replica::authorize(world.group(), NAMES[node], &pair.node, &pair.id).expect("it has a duty").remove(0);
-    let offered = Some(image.version).filter(|_| world.bug != Some(Bug::VersionsAreIgnored));
-    if let Err(rejection) = replica::accepts(&grant, offered, &world.holding(standby)) {
+    let version = Some(image.version).filter(|_| world.bug != Some(Bug::VersionsAreIgnored));
+    if let Err(rejection) = replica::accepts(&grant, &Offer { version, lineage: None }, &world.holding(standby)) {
         let copy = world.machines[standby].disk.copy.as_mut().filter(|_| rejection == Rejection::Ahead);
         return copy.is_some_and(|(_, record)| !std::mem::replace(&mut record.is_ahead, true));
     }

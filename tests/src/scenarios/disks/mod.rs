@@ -2,6 +2,7 @@
 
 mod backups;
 mod claims;
+mod copies;
 mod damage;
 mod database;
 mod deleted_claims;
@@ -33,7 +34,7 @@ use crate::harness::{
 pub(super) use database::Database;
 pub(super) use failover::{cut_off, reconnect};
 
-pub const SCENARIOS: [Scenario<World>; 41] = [
+pub const SCENARIOS: [Scenario<World>; 43] = [
     Scenario::apart("fast-failover", failover::fencing::stops_a_pod_before_it_is_replaced),
     Scenario::apart("fast-failover-paused", failover::fencing::refuses_a_pod_that_outlives_its_lease).slow(),
     Scenario::apart("fast-failover-restarts", failover::fencing::stops_pods_only_without_a_majority).slow(),
@@ -65,6 +66,8 @@ pub const SCENARIOS: [Scenario<World>; 41] = [
     Scenario::apart("sized-overbooking", sized::room::is_not_overbooked).slow(),
     Scenario::apart("sized-short-disk", sized::room::is_made_in_order).slow(),
     Scenario::apart("retired-copies", retired::come_back_as_claims),
+    Scenario::apart("copies-after-a-restore", copies::outlast_a_restore_from_before_the_pair).slow(),
+    Scenario::apart("copies-on-older-disks", copies::outlast_older_disks).slow(),
     Scenario::apart("standby-last-copy", retired::outlast_an_older_backup).slow(),
     Scenario::apart("standby-damage", retired::damage_is_repaired).slow(),
     Scenario::apart("standby-drains", standbys::shorten_drains).slow(),
@@ -77,9 +80,10 @@ pub const SCENARIOS: [Scenario<World>; 41] = [
     Scenario::apart("standby-old-writers", standbys::refuse_an_old_writer).slow(),
 ];
 
-pub const LONG: [Scenario<World>; 12] = [
+pub const LONG: [Scenario<World>; 13] = [
     Scenario::apart("postgres-failover", failover::postgres::seeded),
     Scenario::apart("postgres-broken-link", failover::ordinary_days::outlive_a_broken_link),
+    Scenario::apart("copy-sequences", copies::seeded),
     Scenario::apart("standby-bench", volume_bench::standby),
     Scenario::apart("machine-power-cuts", power_cuts::many),
     Scenario::apart("every-file-damaged", damage::all),

@@ -9,6 +9,8 @@ use super::volume_moves::create_stateful_set;
 use super::{Site, claim, create, images_of, in_pod, new_disk, pod, prepare, retired_copies, start};
 use crate::harness::{FileSystem, Machine, Result, eventually};
 
+const OVERWRITE: &str = "printf DAMAGE | dd bs=1 conv=notrunc,fsync status=none";
+
 /// Waits for the retired copy of this kind that belonged to the claim `db`.
 fn wait_for(server: &Machine, kind: Kind) -> Result<Retired> {
     eventually(&format!("a {kind} is listed"), || {
@@ -109,31 +111,36 @@ fn locate(parent: &str, word: &str) -> String {
     format!("set -- $(grep -aboHm1 {word} {parent}/*/filesystem | tr : ' '); image=$1 offset=$2")
 }
 
+/// Damages the sector that has a word in one of a machine's volumes. It writes into the file behind the disk, so that the image keeps its
+/// extents, as with a bad block.
+pub(super) fn damage_primary(machine: &Machine, word: &str) -> Result<()> {
+    let script = format!(
+        "{}; sector=$((offset / 512))
+        set -- $(xfs_io -rc \"fiemap $offset 1\" $image | sed -n '2s/[^0-9]\\+/ /gp')
+        {OVERWRITE} of=$(losetup -nO BACK-FILE $(findmnt -nvo SOURCE -T $image)) seek=$((($4 + sector - $2) * 512))
+        dd if=$image iflag=nocache count=0 status=none",
+        locate(&format!("{}/*", images_of(machine)), word)
+    );
+    machine.shell(&script).map(drop)
+}
+
 pub fn damage_is_repaired() -> Result<()> {
     let cluster = Cluster::start()?;
     let [left, right] = [LEFT, RIGHT].map(|node| &cluster.workers[node].0);
     let on_right = format!("{}/images", images_of(right));
-    let overwrite = "printf DAMAGE | dd bs=1 conv=notrunc,fsync status=none";
     cluster.replicate(LEFT, "these-bytes-stay")?;
     right.shell(&format!(
-        "{}; {overwrite} of=$image seek=$offset",
+        "{}; {OVERWRITE} of=$image seek=$offset",
         locate(&format!("{on_right}/.standby"), "these-bytes")
     ))?;
     cluster.keelson("volume move db")?;
     assert_eq!(cluster.run_on(RIGHT, "cat /data/mark")?, "these-bytes-stay");
     cluster.wait_for_warning("The standby on right is damaged")?;
 
-    // A bad block is written into the file behind the disk, so that the image keeps its extents.
     cluster.wait_until_all("the new standby is checked", |volume| {
         volume.standby() == Some("left") && volume.report.as_ref().is_some_and(|it| it.checks.checked_at.is_some())
     })?;
-    right.shell(&format!(
-        "{}; sector=$((offset / 512))
-        set -- $(xfs_io -rc \"fiemap $offset 1\" $image | sed -n '2s/[^0-9]\\+/ /gp')
-        {overwrite} of=$(losetup -nO BACK-FILE $(findmnt -nvo SOURCE -T $image)) seek=$((($4 + sector - $2) * 512))
-        dd if=$image iflag=nocache count=0 status=none",
-        locate(&on_right, "these-bytes")
-    ))?;
+    damage_primary(right, "these-bytes")?;
     // The next check is due in a day, unless the standby forgets the last one.
     left.keelson("down", &["--grace-period=0"])?;
     let forget = r#"import os, re, sys; name = "user.keelson.sums"

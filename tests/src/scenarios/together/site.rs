@@ -142,10 +142,8 @@ impl Site {
     /// Copies a running machine's disk at one instant.
     pub fn copy_disk(&self, number: usize) -> Result<TempPath> {
         let (machine, copy) = (&self.machines[number], NamedTempFile::new()?.into_temp_path());
-        let (disk, root) = (self.disk(number).ok_or("it has no disk")?, machine.cluster.root().display());
-        machine.shell(&format!("fsfreeze --freeze {root}"))?;
-        let copied = disk.copy_to(&copy);
-        machine.shell(&format!("fsfreeze --unfreeze {root}")).and(copied).and(Ok(copy))
+        let disk = self.disk(number).ok_or("it has no disk")?;
+        machine.while_frozen(|| disk.copy_to(&copy)).map(|()| copy)
     }
 
     /// The machine has to be off.

@@ -48,6 +48,16 @@ causes! {
     VolumeDataLost(volume: String): "the data of the PersistentVolume {volume} is gone: its directory is missing on its node",
         ("{}", RECOVER_VOLUME.replace("NAME", volume));
 
+    NewerCopy(node: String, id: String) as VolumeOutdated:
+        "the cluster was restored, and a copy on {node} has newer data than {this}. No new pod gets it",
+        ("to go on with that copy, stop the pods, delete the claim, and type: keelson volume recover {id}; to go on with the older data: {}", accept(this));
+    VolumeOutdated(node: String):
+        "{this} has lost writes, because the disk of {node} has gone back in time, or another disk is in its place. No new pod gets it",
+        ("mount the right disk, restore a backup, or go on with the older data: {}", accept(this));
+    AwaitsNodes as VolumeOutdated:
+        "the cluster was restored, and another node may have newer data of {this}. No new pod gets it until its own node and all that are Ready have responded",
+        ("wait two minutes, and see that its own node runs. To go on at once: {}", accept(this));
+
     SharedMemoryFull(used: u64, total: u64) as VolumeFull: ("/dev/shm of {this} is full: {} of {} are used", size(used), size(total)),
         "mount an emptyDir with medium: Memory at /dev/shm";
     VolumeFull(volume: String, used: u64, total: u64):
@@ -84,6 +94,10 @@ causes! {
     StandbyUnconfirmed(node: String) as StandbyBehind:
         "the cluster was restored, and the standby of {this} on {node} may have newer data. No new pod gets it until both nodes have compared their copies",
         ("start both nodes. To go on without that standby, remove the claim's annotation {REQUEST}");
+}
+
+fn accept(claim: &Ref) -> String {
+    format!("keelson volume accept {}/{}", claim.namespace, claim.name)
 }
 
 fn fail_over(claim: &Ref) -> String {

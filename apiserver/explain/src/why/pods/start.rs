@@ -75,7 +75,7 @@ pub fn claims(inquiry: &Inquiry, pod: &Pod) -> impl Iterator<Item = Claim> {
 fn of_claims(inquiry: &Inquiry, pod: &Pod) -> Vec<Problem> {
     let named = pod.spec.volumes.iter().filter_map(Volume::claim);
     let missing = named.filter_map(|name| inquiry.if_missing(CLAIMS, &pod.namespace, name, pod));
-    let failovers = claims(inquiry, pod).filter_map(|claim| storage::failover(inquiry, &claim));
+    let failovers = claims(inquiry, pod).filter_map(|claim| storage::other_copy(inquiry, &claim));
     missing
         .chain(failovers)
         .chain(inquiry.follow_all(claims(inquiry, pod).filter(|claim| claim.status.phase != "Bound")))
@@ -88,7 +88,7 @@ pub fn lost_server(inquiry: &Inquiry, pod: &Pod) -> Vec<Problem> {
         let server = storage::server_of(inquiry, &claim).filter(|node| !node.is_ready())?;
         let outage = nodes::outage(inquiry, &server)?;
         let effect = format!("{} waits for {}, which {} serves", pod.to_ref(), claim.to_ref(), server.to_ref());
-        Some(storage::failover(inquiry, &claim).unwrap_or(outage).detail(Detail::Effect(effect)))
+        Some(storage::other_copy(inquiry, &claim).unwrap_or(outage).detail(Detail::Effect(effect)))
     };
     let problems = Vec::from_iter(claims(inquiry, pod).filter_map(problem));
     // The outage of the pod's own node matters more.
@@ -98,7 +98,7 @@ pub fn lost_server(inquiry: &Inquiry, pod: &Pod) -> Vec<Problem> {
 
 pub fn lost_data(inquiry: &Inquiry, pod: &Pod) -> Vec<Problem> {
     let problem = |claim| {
-        storage::failover(inquiry, &claim).or_else(|| storage::lost_data(inquiry, &claim, &claim.spec.volume_name))
+        storage::other_copy(inquiry, &claim).or_else(|| storage::lost_data(inquiry, &claim, &claim.spec.volume_name))
     };
     claims(inquiry, pod).filter_map(problem).collect()
 }

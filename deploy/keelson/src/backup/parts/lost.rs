@@ -9,12 +9,13 @@ use keelson_cli::{Error, Result, output, say};
 use keelson_client::local_volumes::{image_mode, shape, state_of};
 use keelson_client::storage::volume_name;
 use keelson_client::{DeleteOptions, ListOptions, Patch, annotation, reference};
-use keelson_copier::{Fill, Inspection, RestoreOptions, Size, Verdict};
+use keelson_copier::{Fill, Inspection, RestoreOptions, Size};
 use keelson_objects::storage::backups::LINEAGE;
 use keelson_objects::storage::kept;
 use keelson_objects::storage::sized::ROLL_BACK_TO;
 use keelson_supervisor::backup::volumes::copier::Agent;
 use keelson_supervisor::backup::volumes::{Contents, Record};
+use keelson_volume::lineage::Verdict;
 use keelson_volume::moves::{ARRIVAL, Arrival};
 use keelson_volume::standby::Freshness;
 use keelson_volume::{image, next_generation};
@@ -169,7 +170,7 @@ fn stays(target: &Target<'_>, record: &Record, volume: &PersistentVolume, found:
         return Err(Error::new(format!("its image on {node} is damaged: {fault}")).hint(remedy));
     }
     let Ok(copied) = &record.copied else { return Ok(true) };
-    // Neither an earlier release nor a failover leaves a record.
+    // A failover of release 0.7.0 leaves no record.
     let expects_record = copied.lineage.is_some() && image_mode(volume).is_none();
     match Verdict::at_home(lineage, &copied.lineage()) {
         Verdict::Behind => return Err(Error::new(format!("the copy on {node} is older than the backup")).hint(remedy)),

@@ -12,7 +12,7 @@ use keelson_objects::storage::directories::{CREATE, NODE};
 use keelson_objects::storage::kept::UNDELETED_FROM;
 use keelson_objects::storage::sized::{OPERATION_FAILURE, ROLL_BACK_TO, SOURCE_NODE};
 use keelson_objects::storage::{BIND_COMPLETED, BOUND_BY_CONTROLLER, PROVISIONER, SELECTED_NODE};
-use keelson_volume::{image, moves, sharing};
+use keelson_volume::{image, moves, outdated, sharing, standby};
 use serde_json::json;
 
 pub fn name(metadata: &ObjectMeta) -> &str {
@@ -38,15 +38,15 @@ pub fn placed(earlier: &PersistentVolume, node: &Node, claim: ObjectReference) -
     let node_name = name(&node.metadata);
     let path = path_on(node, name(&metadata), image_mode(earlier))
         .ok_or_else(|| Error::new(format!("the node {node_name} keeps no volumes")))?;
-    let stays = |key: &str| {
-        ![&moves::ANNOTATIONS[..], &image::ANNOTATIONS, &keelson_volume::standby::ANNOTATIONS].concat().contains(&key)
-    };
+    let of_one_copy =
+        [&moves::ANNOTATIONS[..], &image::ANNOTATIONS, &standby::ANNOTATIONS, &outdated::ANNOTATIONS].concat();
+    let stays = |key: &str| !of_one_copy.contains(&key);
     // On a node without NFS, the volume serves only that node's pods.
     let stays_shared = is_shared(earlier) && can_share(node);
     let annotations = metadata.annotations.get_or_insert_default();
     annotations.retain(|key, _| ![sharing::CLIENTS, sharing::SERVER].contains(&key.as_str()));
     annotations.extend(stays_shared.then(|| (sharing::CLIENTS.to_owned(), "[]".to_owned())));
-    metadata.labels.get_or_insert_default().remove(keelson_volume::standby::NODE);
+    metadata.labels.get_or_insert_default().remove(standby::NODE);
     metadata.annotations.get_or_insert_default().retain(|key, _| stays(key));
     metadata.labels.get_or_insert_default().insert(NODE.to_owned(), node_name.to_owned());
     metadata.annotations.get_or_insert_default().insert(CREATE.to_owned(), "false".to_owned());

@@ -174,11 +174,12 @@ impl<'a> Target<'a> {
     }
 
     pub async fn set_restoring(&self, volume: &str, is_restoring: bool) -> Result<()> {
-        self.patch_volume(
-            volume,
-            json!({"metadata": {"annotations": {RESTORING: is_restoring.then_some(self.backup)}}}),
-        )
-        .await
+        let mut annotations = json!({RESTORING: is_restoring.then_some(self.backup)});
+        // A person who restores a backup has chosen its data, however old it is.
+        if is_restoring {
+            annotations[keelson_volume::outdated::REMEMBERED] = Value::Null;
+        }
+        self.patch_volume(volume, json!({"metadata": {"annotations": annotations}})).await
     }
 
     pub async fn retain(&self, volume: &str) -> Result<()> {

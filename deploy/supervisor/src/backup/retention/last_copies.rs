@@ -2,7 +2,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use keelson_copier::Lineage;
+use keelson_volume::lineage::Lineage;
 use serde::{Deserialize, Serialize};
 
 /// What retention has to know of a backup.

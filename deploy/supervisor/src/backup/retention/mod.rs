@@ -150,7 +150,7 @@ fn by_rules<'a>(backups: &[&'a Backup], last: u16, periods: Periods) -> Vec<&'a 
 #[cfg(test)]
 mod tests {
     use jiff::SignedDuration;
-    use keelson_copier::Lineage;
+    use keelson_volume::lineage::Lineage;
 
     use super::*;
 

@@ -23,6 +23,9 @@ use crate::volumes::nfs;
 /// A server that takes longer for a statfs(2) is suspected to be gone.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 const MOUNT_TIMEOUT_SECONDS: u32 = 25;
+/// With `CONFIG_NFS_LOCALIO`, a client writes to the files of a server on the same machine directly, so a pause that drops packets
+/// would not stop it. The kernel reads this parameter at each request (fs/nfs/localio.c), and has it once its NFS client is loaded.
+const LOCALIO_ENABLED: &str = "/sys/module/nfs/parameters/localio_enabled";
 
 /// The directory of all mounts.
 #[derive(Clone)]
@@ -92,6 +95,10 @@ impl Mounts {
                 wanted.mount()?;
             }
             wanted.require_usable()?;
+            if std::fs::read_to_string(LOCALIO_ENABLED).is_ok_and(|value| value.trim() == "Y") {
+                keelson_files::overwrite(Path::new(LOCALIO_ENABLED), "N")
+                    .map_err(|error| io::Error::other(format!("cannot write N to {LOCALIO_ENABLED}: {error}")))?;
+            }
             let flags = MsFlags::from_bits_retain(flags.into()) | MsFlags::MS_NODEV;
             Ok(mount(
                 None::<&str>,

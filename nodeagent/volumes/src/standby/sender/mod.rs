@@ -10,6 +10,7 @@ use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
 
 use keelson_copier::frame;
+use keelson_volume::lineage::Lineage;
 use keelson_volume::replica::Rejection;
 
 use super::baseline;
@@ -21,7 +22,6 @@ use crate::agent::{Request, ask};
 use crate::extents;
 use crate::kernel::{drop_cache, prefetch, yielding};
 use crate::moves::protocol::{Checksummer, Reply};
-use crate::record;
 use crate::sized::mirror::{self, Mirror};
 use crate::sized::{Images, Scratch, Slot};
 use checks::Cursor;
@@ -50,12 +50,13 @@ pub fn serve(images: &Images, names: Vec<String>, peer: &UnixStream, agent: &Uni
         };
         let generation = generation_of(&image)?;
         let stamp = Stamp::open(images, name, generation)?;
-        announced.push(Image { length: image.metadata()?.len(), generation, version: Some(stamp.version) });
+        let (length, version) = (image.metadata()?.len(), Some(stamp.version));
+        announced.push(Image { length, generation, version, lineage: stamp.lineage() });
         stamps.push(stamp);
     }
     let lengths = announced.iter().map(|image| image.length).collect();
-    let mut sender =
-        Sender { peer, agent, checksummer: Checksummer::new(&key), names, lengths, stamps, mirrors: Vec::new() };
+    let (checksummer, mirrors, sent_lineages) = (Checksummer::new(&key), Vec::new(), Vec::new());
+    let mut sender = Sender { peer, agent, checksummer, names, lengths, stamps, mirrors, sent_lineages };
     frame::write(peer, &Message::Begin { key, images: announced, makes_checks: true }, &[])?;
     let payload = match frame::read::<Reply>(peer)? {
         (Err(why), _) if why == Rejection::Ahead.to_string() => return frame::write(agent, &Notice::Behind, &[]),
@@ -76,7 +77,6 @@ pub fn serve(images: &Images, names: Vec<String>, peer: &UnixStream, agent: &Uni
     }
     // The first update gives all copies the record of one instant, also if none of them differs.
     let (mut is_first, mut next_baselines) = (true, Instant::now());
-    let (root, mut sent_lineages) = (images.pool.create()?, Vec::new());
     while let Ok((command, _)) = frame::read::<Command>(agent) {
         let (generation, handover) = match command {
             Command::Update { generation, handover } => (generation, handover),
@@ -94,13 +94,7 @@ pub fn serve(images: &Images, names: Vec<String>, peer: &UnixStream, agent: &Uni
                 continue;
             }
         };
-        let lineages = Vec::from_iter(sender.names.iter().map(|name| record::read(&root.join(name))));
         let notice = sender.update(generation, handover, is_first)?;
-        // A standby of release 0.7.0, which makes no checks, takes no lineages either.
-        if matches!(notice, Notice::Updated(_)) && cursors.is_some() && lineages != sent_lineages {
-            sender.ask(&Message::Lineages(lineages.clone()))?;
-            sent_lineages = lineages;
-        }
         frame::write(agent, &notice, &[])?;
         let has_committed = matches!(notice, Notice::Updated(bytes) if is_first || bytes > 0);
         is_first &= !has_committed;
@@ -147,6 +141,8 @@ struct Sender<'a> {
     lengths: Vec<u64>,
     stamps: Vec<Stamp<'a>>,
     mirrors: Vec<Mirror>,
+    /// The lineages of the last update.
+    sent_lineages: Vec<Option<Lineage>>,
 }
 
 impl Sender<'_> {
@@ -197,6 +193,7 @@ impl Sender<'_> {
 
     fn update(&mut self, generation: u64, handover: Option<u64>, is_first: bool) -> io::Result<Notice> {
         self.ask(&Message::Open)?;
+        let found = Vec::from_iter(self.stamps.iter().map(Stamp::lineage));
         match self.take_snapshot() {
             Err(error) if error.kind() == io::ErrorKind::TimedOut => return Ok(Notice::Skipped),
             taken => taken?,
@@ -208,7 +205,7 @@ impl Sender<'_> {
             }
         }
         let changes = Vec::from_iter(self.mirrors.iter().map(Mirror::take_changes));
-        if !is_first && handover.is_none() && changes.iter().all(Vec::is_empty) {
+        if !is_first && handover.is_none() && changes.iter().all(Vec::is_empty) && found == self.sent_lineages {
             return self.ask(&Message::Unchanged).map(|()| Notice::Updated(0));
         }
         let bytes = Vec::from_iter(changes.iter().map(|ranges| pieces(ranges).map(|it| framed(&it)).sum::<u64>()));
@@ -216,7 +213,9 @@ impl Sender<'_> {
         let now = jiff::Timestamp::now().as_microsecond().unsigned_abs();
         self.stamps.iter_mut().for_each(|stamp| stamp.version = stamp.version.next(generation, now));
         let versions = self.stamps.iter().map(|stamp| stamp.version).collect();
-        self.ask(&Message::Update { bytes, versions, handover })?;
+        let steps = self.stamps.iter().zip(found).map(|(stamp, found)| stamp.step_from(found));
+        self.sent_lineages = steps.collect::<io::Result<_>>()?;
+        self.ask(&Message::Update { bytes, versions, lineages: self.sent_lineages.clone(), handover })?;
         self.send_changes(&changes, total)?;
         self.stamps.iter().try_for_each(Stamp::store)?;
         self.ask(&Message::Commit).map(|()| Notice::Updated(total))

@@ -1,14 +1,16 @@
 //! The record by which copies of a volume are compared, on nodes and in backups. Nothing here does I/O.
 //!
-//! A *lineage* is one unbroken history of a volume's data. It begins when the volume is created or restored, and each backup advances
-//! it by one step. Two copies with the same name can be of different lineages, and no clock is needed to tell which has more.
+//! A *lineage* is the history of a copy's data, as DRBD's generation identifiers and PostgreSQL's timelines are. It is a chain of
+//! *periods* of writing, each with a random ID. A period begins when the volume is created, restored or rolled back, and at its first
+//! use after its disk was mounted. Each backup and each update of the standby is a *step* within the period. So no clock is needed to
+//! tell which of two copies has more.
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 /// The number of ancestors that a record keeps, so that it fits into an extended attribute. Copies whose link has been forgotten
 /// count as unrelated, and both are kept.
-const MAX_ANCESTORS: usize = 8;
+const MAX_ANCESTORS: usize = 32;
 /// The lineage ID of copies from releases that kept no records. Such copies are ordered by their time.
 const UNRECORDED: u64 = 0;
 
@@ -23,6 +25,19 @@ pub struct Lineage {
     head: Position,
     /// The positions from which this lineage and its ancestors have branched off, the latest first.
     ancestors: Vec<Position>,
+}
+
+/// How one copy stands to another.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Order {
+    Same,
+    /// The other copy has come from this one by further writes.
+    Ancestor,
+    Descendant,
+    /// Each copy has writes that the other lacks.
+    Diverged,
+    /// The copies have no period in common, or have forgotten it.
+    Unrelated,
 }
 
 impl Lineage {
@@ -45,14 +60,41 @@ impl Lineage {
         Lineage { ancestors: self.positions().take(MAX_ANCESTORS).collect(), ..Lineage::new(id) }
     }
 
-    /// Returns true if this copy equals the other one, or has come from it by further writes.
+    /// Returns the lineage of a copy's next period. A copy without a record continues the backups that have none.
+    pub fn of_next_period(found: Option<&Lineage>, id: u64) -> Lineage {
+        found.unwrap_or(&Lineage::new(UNRECORDED).at_step(u64::MAX)).branch(id)
+    }
+
+    pub fn next_step(&self) -> Lineage {
+        self.clone().at_step(self.head.step.saturating_add(1))
+    }
+
+    /// Returns false for a record that is longer than any that a node writes.
+    pub fn is_valid(&self) -> bool {
+        self.ancestors.len() <= MAX_ANCESTORS
+    }
+
+    pub fn compare(&self, other: &Lineage) -> Order {
+        let reaches = |from: &Lineage, to: Position| from.positions().any(|it| it.id == to.id && it.step >= to.step);
+        // Any two copies may descend from backups without a record.
+        let is_common = |id| other.descends_from(id) && (id != UNRECORDED || [self.id(), other.id()].contains(&id));
+        match (reaches(self, other.head), reaches(other, self.head)) {
+            (true, true) => Order::Same,
+            (true, false) => Order::Descendant,
+            (false, true) => Order::Ancestor,
+            (false, false) if self.positions().any(|own| is_common(own.id)) => Order::Diverged,
+            (false, false) => Order::Unrelated,
+        }
+    }
+
+    /// Returns true if this copy has all writes of the other one.
     pub fn continues(&self, other: &Lineage) -> bool {
-        self.positions().any(|own| own.id == other.head.id && own.step >= other.head.step)
+        matches!(self.compare(other), Order::Same | Order::Descendant)
     }
 
     /// Returns true if this copy is known to lack writes that the other one has.
     pub fn is_behind(&self, other: &Lineage) -> bool {
-        !self.continues(other) && (other.continues(self) || self.descends_from(other.id()))
+        matches!(self.compare(other), Order::Ancestor | Order::Diverged)
     }
 
     pub fn descends_from(&self, id: u64) -> bool {
@@ -64,11 +106,11 @@ impl Lineage {
     pub fn of_next_backup(found: Option<&Lineage>, earlier: &[Lineage], is_image: bool, new_id: u64) -> Lineage {
         let Some(found) = found else {
             let last = earlier.last().cloned().unwrap_or(Lineage::new(UNRECORDED));
-            // A failover and a conversion make an image without a record. A directory that has lost its record may be a new one.
+            // A failover and a conversion of release 0.7.0 made an image without a record. A directory that has lost its record may be a new one.
             let is_same_data = is_image || last.id() == UNRECORDED;
             return if is_same_data { last.at_step(u64::MAX).branch(new_id) } else { Lineage::new(new_id) };
         };
-        let next = found.clone().at_step(found.head.step.saturating_add(1));
+        let next = found.next_step();
         let has_gone_back_in_time = earlier.iter().any(|backup| backup.continues(&next));
         if has_gone_back_in_time { found.branch(new_id) } else { next }
     }
@@ -118,7 +160,41 @@ impl Verdict {
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::*;
+
+    proptest! {
+        /// Each copy is a clone of an earlier one with one more write, in a new period or as the next step of a period that no other
+        /// copy has continued.
+        #[test]
+        fn the_order_of_two_copies_is_that_of_their_writes(choices in prop::collection::vec(any::<(usize, bool)>(), 0..30)) {
+            let mut copies = vec![(Lineage::new(1), 1u64)];
+            for (choice, is_step) in choices {
+                let (parent, writes) = copies[choice % copies.len()].clone();
+                let step = Some(parent.next_step()).filter(|next| is_step && copies.iter().all(|it| it.0 != *next));
+                copies.push((step.unwrap_or(parent.branch(copies.len() as u64 + 1)), writes | 1 << copies.len()));
+            }
+            for ((one, own), (other, theirs)) in copies.iter().flat_map(|one| copies.iter().map(move |other| (one, other))) {
+                let expected = match (own & theirs == *theirs, own & theirs == *own) {
+                    (true, true) => Order::Same,
+                    (true, false) => Order::Descendant,
+                    (false, true) => Order::Ancestor,
+                    (false, false) => Order::Diverged,
+                };
+                prop_assert_eq!(one.compare(other), expected);
+            }
+        }
+    }
+
+    #[test]
+    fn copies_without_a_remembered_common_period_are_unrelated() {
+        let [one, other] = [1, 2].map(|id| Lineage::of_next_period(None, id));
+        assert_eq!(one.compare(&other), Order::Unrelated);
+        assert!(one.continues(&Lineage::unrecorded(Timestamp::MAX)));
+        let much_later = (3..99).fold(one.clone(), |lineage, id| lineage.branch(id));
+        assert!(much_later.is_valid() && much_later.compare(&one) == Order::Unrelated);
+    }
 
     #[test]
     fn a_copy_on_another_node_stays_only_if_no_restore_has_superseded_it() {

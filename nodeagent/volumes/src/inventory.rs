@@ -1,0 +1,96 @@
+//! Lists the copies that a node has, whatever the cluster knows of them. All functions here block.
+
+use std::fs::File;
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::io;
+use std::os::unix::fs::MetadataExt as _;
+
+use keelson_volume::outdated::{Held, Provenance, Role};
+use keelson_volume::retired::{Fate, Kind, Retired};
+
+use crate::image_files;
+use crate::record;
+use crate::retired::{Entry, new_copy, owner};
+use crate::sized::periods::provenance_of;
+use crate::sized::{Images, Slot};
+use crate::standby::{Copies, read_record};
+use crate::untrusted::if_found;
+
+/// The provisioner's names begin so. A directory of another name counts only if it has a record, so `lost+found` does not.
+const VOLUME_PREFIX: &str = "pvc-";
+
+fn of_standby(image: &File) -> io::Result<Option<Provenance>> {
+    Ok(read_record(image)?.map(|record| Provenance { generation: record.generation, lineage: record.lineage }))
+}
+
+impl Images {
+    /// Returns each copy that lies where pods would get it, described as the leftover that it would be.
+    fn in_place(&self) -> io::Result<Vec<Entry>> {
+        let mut entries = Vec::new();
+        for area in self.pool.retirement().areas() {
+            for name in image_files::names_in(area.parent())? {
+                let path = area.parent().join(&name);
+                let Some(found) = if_found(path.symlink_metadata())?.filter(|found| found.is_dir()) else { continue };
+                if !name.starts_with(VOLUME_PREFIX) && record::read(&path).is_none() {
+                    continue;
+                }
+                // The ID names this very directory, and no later one of its name.
+                let mut hasher = DefaultHasher::new();
+                (&name, found.ino(), found.created().ok()).hash(&mut hasher);
+                let (id, since) = (format!("{:010x}", hasher.finish() >> 24), found.ctime());
+                let copy = Retired { id, since, volume: name, ..new_copy("", Kind::Leftover, Fate::Kept) };
+                entries.extend(area.describe(path, copy)?);
+            }
+        }
+        Ok(entries)
+    }
+
+    /// Lists the copies in a volume's place for whose name `is_wanted` does not hold. They stay where they are, since a later
+    /// restore may bring their volume back.
+    pub fn leftovers(&self, is_wanted: impl Fn(&str) -> bool) -> io::Result<Vec<Retired>> {
+        Ok(self.in_place()?.into_iter().map(|entry| entry.copy).filter(|copy| !is_wanted(&copy.volume)).collect())
+    }
+
+    /// Retires a leftover under its ID, because a person has named it. Does nothing if no copy in a volume's place has that ID.
+    pub fn retire_leftover(&self, id: &str) -> io::Result<()> {
+        let Some(Entry { area, path, copy }) = self.in_place()?.into_iter().find(|it| it.copy.id == id) else {
+            return Ok(());
+        };
+        let (name, is_image) = (copy.volume.clone(), copy.shape.is_some());
+        let retired = Retired { id: copy.id, ..new_copy(&name, copy.kind, copy.fate) };
+        if is_image {
+            return self.detach_and(&name, |directory| area.retire_as(directory, retired)).map(drop);
+        }
+        area.retire_as(&path, retired).map(drop)
+    }
+
+    /// Lists the whole copies that may be the newest of their volume.
+    pub fn held(&self) -> io::Result<Vec<Held>> {
+        let (mut held, mut others) = (Vec::new(), Vec::new());
+        // Copies are renamed from a standby's place to a volume's, and then retired, so none is missed in this order.
+        for volume in Copies(self).names()?.unwrap_or_default() {
+            let slot = Slot::Standby(volume.clone());
+            let Some((directory, (image, _))) = self.directory(&slot)?.zip(self.find(&slot)?) else { continue };
+            let (owner, role) = (owner::read(&directory), Role::Standby);
+            held.extend(of_standby(&image)?.map(|provenance| Held { id: None, volume, owner, role, provenance }));
+        }
+        for Entry { copy, .. } in self.in_place()? {
+            others.push((self.provenance(&copy.volume)?, Role::Primary, copy));
+        }
+        for entry in self.pool.retirement().entries()? {
+            let image = entry.image()?.map(|(image, _)| image);
+            let provenance = match (entry.copy.kind, &image) {
+                (Kind::Standby, Some(image)) => of_standby(image)?,
+                (Kind::Moved | Kind::Deleted | Kind::Leftover, _) => {
+                    if_found(provenance_of(&entry.path, image.as_ref()))?
+                }
+                _ => None,
+            };
+            others.push((provenance, Role::Retired, entry.copy));
+        }
+        for (provenance, role, Retired { id, volume, owner, .. }) in others {
+            held.extend(provenance.map(|provenance| Held { id: Some(id), volume, owner, role, provenance }));
+        }
+        Ok(held)
+    }
+}

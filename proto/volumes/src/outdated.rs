@@ -1,0 +1,80 @@
+//! How it is found that a volume's own copy is not its newest, and what the objects say about that. [`crate::comparison`] decides.
+//!
+//! - The primary notes its copy's lineage in a [`Remembered`]. A disk that later shows less has gone back in time.
+//! - A restore of the cluster takes that memory back too. So the API server then asks all nodes for their [`Held`] copies, and keeps
+//!   a [`Survey`] on each volume.
+//!
+//! Either way the volume is [`Outdated`](crate::State::Outdated), and all copies stay. A person who accepts it gives it a new
+//! generation, which supersedes every other copy as a move does.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use crate::lineage::Lineage;
+use crate::retired::Owner;
+
+/// On a volume: its [`Remembered`]. Only the primary writes it.
+pub const REMEMBERED: &str = "keelson.dev/last-lineage";
+/// On a volume of a restored cluster: its [`Survey`].
+pub const SURVEY: &str = "keelson.dev/survey";
+/// The annotations that must not pass to a copy of the volume.
+pub const ANNOTATIONS: [&str; 2] = [REMEMBERED, SURVEY];
+/// The page of a node's agent that lists its [`Held`] copies.
+pub const AGENT_PATH: &str = "/stats/copies";
+
+/// The newest lineage that the primary of this generation has had.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Remembered {
+    pub generation: u64,
+    pub lineage: Lineage,
+    /// True while the primary's copy lacks writes of that lineage.
+    pub is_lost: bool,
+}
+
+/// What a copy's own disk says about it.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Provenance {
+    /// The volume's generation when the copy was last written.
+    pub generation: u64,
+    pub lineage: Option<Lineage>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Role {
+    /// The copy lies where pods would get it.
+    Primary,
+    Standby,
+    Retired,
+}
+
+/// A whole copy that a node has.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Held {
+    /// The ID by which people name it, which a standby gets only when it is retired.
+    pub id: Option<String>,
+    pub volume: String,
+    pub owner: Option<Owner>,
+    pub role: Role,
+    pub provenance: Provenance,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Survey {
+    /// The nodes whose copies have been compared with the volume. Any other is asked when it becomes Ready.
+    pub heard: BTreeSet<String>,
+    /// True once no node is waited for.
+    pub is_complete: bool,
+    pub newer: Option<Newer>,
+}
+
+/// A copy that has writes which the volume lacks.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Newer {
+    pub node: String,
+    pub id: Option<String>,
+    pub provenance: Provenance,
+}

@@ -1,0 +1,28 @@
+//! Does what `keelson why` advises for a volume that gets no pods, and always chooses the newer data where that is offered.
+
+use super::site::Site;
+use crate::harness::{Result, eventually, require};
+
+/// Returns the subcommand of `keelson volume` that it has typed, if any.
+pub fn follow_advice(site: &Site) -> Result<Option<&'static str>> {
+    let said = site.why();
+    if said.contains("older than its standby") {
+        return site.keelson("volume failover db").map(|_| Some("failover"));
+    }
+    if let Some((id, _)) = said.split_once("keelson volume recover ").and_then(|(_, rest)| rest.split_once(';')) {
+        require(site.keelson("volumes")?.contains(&format!("\n{id} ")), "the newer copy is not listed")?;
+        delete_claim(site)?;
+        site.keelson(&format!("volume recover {id}"))?;
+        return site.server.kubectl("scale statefulset db --replicas=1").map(|_| Some("recover"));
+    }
+    said.contains("has lost writes").then(|| site.keelson("volume accept db").map(|_| "accept")).transpose()
+}
+
+pub fn delete_claim(site: &Site) -> Result<()> {
+    site.server.kubectl("scale statefulset db --replicas=0")?;
+    site.server.kubectl("delete persistentvolumeclaim db --wait=false")?;
+    eventually("the claim is gone", || {
+        let left = site.server.kubectl("get persistentvolumeclaim/db pod/db-0 --ignore-not-found")?;
+        require(left.is_empty(), left)
+    })
+}

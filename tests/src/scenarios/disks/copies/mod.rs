@@ -1,0 +1,78 @@
+//! Sequences of what happens to the copies of one volume, with real processes on real disks.
+//!
+//! A pod takes marked rows between the [`steps`]. After each step an [`administrator`] does what the commands advise, and the [`judge`]
+//! compares what the pod and the disks have with what was acknowledged.
+
+mod administrator;
+mod judge;
+mod site;
+mod steps;
+
+use rand::SeedableRng as _;
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom as _;
+
+use crate::harness::{Result, catching, eventually};
+use crate::scenarios::machines;
+use site::Site;
+use steps::Step;
+
+/// Nobody erases the copies that are kept, so more steps could fill the machines' disks.
+const MAX_STEPS: usize = 8;
+
+/// The newest copy is one of which the restored objects know nothing: that of a failover, and then that of another volume.
+pub fn outlast_a_restore_from_before_the_pair() -> Result<()> {
+    assert_eq!(play(&[Step::FailOverAndRestore(0), Step::Restore(0)])?, ["recover"; 2]);
+    Ok(())
+}
+
+pub fn outlast_older_disks() -> Result<()> {
+    let steps = [Step::OlderDisk, Step::BackUp, Step::RollBackAndFailOver, Step::OlderDiskAndRestore(1)];
+    assert_eq!(play(&steps)?, ["accept", "recover"]);
+    Ok(())
+}
+
+/// `PLAY` has the steps of a failed sequence, as that prints them, and takes the place of the seeds.
+pub fn seeded() -> Result<()> {
+    if let Ok(steps) = std::env::var("PLAY") {
+        return play(&serde_json::from_str::<Vec<Step>>(&steps)?).map(drop);
+    }
+    for seed in machines::seeds("0..3")? {
+        let mut chance = StdRng::seed_from_u64(seed);
+        let mut draw = || Step::all(&mut chance).choose(&mut chance).copied();
+        let steps = Vec::from_iter(std::iter::from_fn(&mut draw).take(machines::steps()?.min(MAX_STEPS)));
+        println!("seed {seed}");
+        play(&steps).map_err(|error| format!("SEEDS={seed}..{}: {error}", seed + 1))?;
+    }
+    Ok(())
+}
+
+/// Returns what the administrator had to choose.
+fn play(steps: &[Step]) -> Result<Vec<&'static str>> {
+    let (mut site, mut choices) = (Site::start()?, Vec::new());
+    for (index, step) in steps.iter().enumerate() {
+        let outcome = catching(|| {
+            println!("  {}. {step:?}", index + 1);
+            site.write_row()?;
+            step.take(&mut site)?;
+            settle(&site, &mut choices)
+        });
+        let taken = serde_json::to_string(&steps[..=index])?;
+        outcome.map_err(|error| format!("{error}\nPLAY='{taken}'\n{}", site.report()))?;
+    }
+    Ok(choices)
+}
+
+/// Follows the advice until a pod runs, and has the judge check what that has found, and what the disks have.
+fn settle(site: &Site, choices: &mut Vec<&'static str>) -> Result<()> {
+    let found = eventually("a pod runs", || {
+        choices.extend(administrator::follow_advice(site)?.inspect(|choice| println!("     keelson volume {choice}")));
+        site.in_pod("cat /data/rows")
+    })?;
+    site.judge.check_start(&found)?;
+    if site.has_standby()? {
+        site.wait_for_standby()?;
+    }
+    // A search misses a copy that is being renamed.
+    eventually("each row is on a disk", || site.judge.check_disks(&site.rows_on_disks()?))
+}

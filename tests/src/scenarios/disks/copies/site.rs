@@ -1,0 +1,139 @@
+//! A server, and two workers with disks of their own, of which one runs the pod.
+
+use serde_json::json;
+use tempfile::{NamedTempFile, TempPath};
+
+use super::super::backups::{in_safe, keelson};
+use super::super::volume_moves::{create_stateful_set, volume};
+use super::super::{claim, create, get, images_of, in_pod, mount, new_disk, pod, prepare, start, warnings};
+use super::judge::{Judge, Rows, rows_on};
+use crate::harness::{Disk, FileSystem, Machine, Result, eventually, require};
+
+pub const NODES: [&str; 2] = ["left", "right"];
+
+pub struct Site {
+    pub server: Machine,
+    pub workers: [(Machine, Disk); 2],
+    pub judge: Judge,
+    /// The number of the cluster's backups. The first one is from before the volume had a standby.
+    pub backups: usize,
+    wire: super::super::Site,
+}
+
+impl Site {
+    pub fn start() -> Result<Site> {
+        let wire = super::super::Site::new()?;
+        let (server, image) = (wire.fleet.machine("server")?, wire.push("1")?);
+        start(&server, "up")?;
+        server.kubectl("cordon node-1")?;
+        let worker = |index: usize, file_system| {
+            let machine = wire.fleet.machine(NODES[index])?;
+            let disk = new_disk(&machine, file_system, true)?;
+            start(&machine, &server.invitation("worker")?).map(|_| (machine, disk))
+        };
+        let workers = [worker(0, FileSystem::Ext4)?, worker(1, FileSystem::Xfs)?];
+        prepare(&server)?;
+        let mut claim = claim("db");
+        claim["metadata"]["annotations"] = json!({ "volume.kubernetes.io/selected-node": NODES[0] });
+        claim["spec"]["storageClassName"] = "sized".into();
+        claim["spec"]["resources"]["requests"]["storage"] = "1Mi".into();
+        create(&server, "persistentvolumeclaims", &claim)?;
+        let mut pod = pod("db", &image, "");
+        pod["spec"]["nodeSelector"] = json!({});
+        pod["spec"]["containers"][0]["command"][2] = "trap exit TERM; touch /data/rows; sleep 1d & wait".into();
+        create_stateful_set(&server, &pod)?;
+        server.shell(&in_safe(&wire, "mkdir $SAFE"))?;
+        let mut site = Site { server, workers, judge: Judge::default(), backups: 0, wire };
+        site.write_row()?;
+        site.back_up().map(|()| site)
+    }
+
+    pub fn keelson(&self, words: &str) -> Result<String> {
+        keelson(&self.wire, &self.server, words)
+    }
+
+    /// Returns what `keelson why` says about the claim, as one line.
+    pub fn why(&self) -> String {
+        let said = self.keelson("why pvc/db").unwrap_or_else(|error| error.to_string());
+        Vec::from_iter(said.split_whitespace()).join(" ")
+    }
+
+    /// Returns the index of the worker that has the volume.
+    pub fn home(&self) -> Result<usize> {
+        let node = volume(&self.server)?["metadata"]["labels"]["keelson.dev/node"].take();
+        Ok(NODES.iter().position(|name| node == *name).ok_or("the volume is on no worker")?)
+    }
+
+    pub fn has_standby(&self) -> Result<bool> {
+        Ok(get(&self.server, "persistentvolumeclaims/db")?["metadata"]["annotations"]["keelson.dev/standby"] == "true")
+    }
+
+    pub fn in_pod(&self, line: &str) -> Result<String> {
+        in_pod(&self.server, "db-0", line)
+    }
+
+    pub fn write_row(&mut self) -> Result<String> {
+        let row = self.judge.next_row();
+        eventually("the pod takes a row", || self.in_pod(&format!("echo {row} >>/data/rows; sync /data/rows")))?;
+        self.judge.acknowledge(&row);
+        Ok(row)
+    }
+
+    /// Writes a row, and waits until the standby has it.
+    pub fn replicate_row(&mut self) -> Result<String> {
+        let (row, standby) = (self.write_row()?, &self.workers[1 - self.home()?].0);
+        let search = format!("grep -qzF {row} {}/*/.standby/*/filesystem", images_of(standby));
+        eventually("the standby has the row", || standby.shell(&search))?;
+        self.wait_for_standby().map(|()| row)
+    }
+
+    pub fn wait_for_standby(&self) -> Result<()> {
+        eventually("the standby is current", || {
+            self.keelson("volumes").and_then(|listed| require(listed.contains("(<15s behind)"), listed))
+        })
+    }
+
+    pub fn back_up(&mut self) -> Result<()> {
+        self.keelson(&format!("backup $SAFE/{}", self.backups))?;
+        self.backups += 1;
+        Ok(())
+    }
+
+    pub fn switch_off(&mut self, node: usize) -> Result<()> {
+        let (machine, disk) = &mut self.workers[node];
+        machine.within(|| disk.cut())?;
+        machine.power_cut()
+    }
+
+    /// Gives a machine its disk, and starts nothing.
+    pub fn power_on(&mut self, node: usize) -> Result<()> {
+        let (machine, disk) = &mut self.workers[node];
+        self.wire.fleet.boot(machine)?;
+        mount(machine, disk, true)
+    }
+
+    pub fn up(&self, node: usize) -> Result<()> {
+        start(&self.workers[node].0, "up").map(drop)
+    }
+
+    pub fn switch_on(&mut self, node: usize) -> Result<()> {
+        self.power_on(node).and_then(|()| self.up(node))
+    }
+
+    /// Copies a machine's disk at one instant, as a hypervisor's snapshot does.
+    pub fn copy_disk(&self, node: usize) -> Result<TempPath> {
+        let ((machine, disk), copy) = (&self.workers[node], NamedTempFile::new()?.into_temp_path());
+        machine.while_frozen(|| disk.copy_to(&copy)).map(|()| copy)
+    }
+
+    pub fn rows_on_disks(&self) -> Result<Rows> {
+        Ok(&rows_on(&self.workers[0].0)? | &rows_on(&self.workers[1].0)?)
+    }
+
+    /// Returns what helps to understand a failure.
+    pub fn report(&self) -> String {
+        let said = [self.keelson("volumes"), self.keelson("why pod/db-0"), self.server.kubectl("get pv --output=yaml")];
+        let said = said.into_iter().chain([warnings(&self.server).map(|all| all.join("\n"))]);
+        Vec::from_iter(said.map(|said| said.unwrap_or_else(|error| error.to_string()))).join("\n")
+    }
+}

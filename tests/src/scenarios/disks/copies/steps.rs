@@ -1,0 +1,198 @@
+//! What happens to the volume. All machines are on before and after each step.
+
+use rand::Rng;
+use serde::{Deserialize, Serialize};
+
+use super::super::backups::assert_fails;
+use super::super::retired::damage_primary;
+use super::super::{images_of, start};
+use super::administrator::delete_claim;
+use super::site::{NODES, Site};
+use crate::harness::{Result, eventually, require};
+
+/// A number chooses one of the cluster's backups.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub enum Step {
+    Pair,
+    Unpair,
+    BackUp,
+    Restore(usize),
+    Move,
+    /// Bytes of the standby are flipped before the volume moves there.
+    MoveToDamage,
+    /// The primary gets a bad block before the volume moves to its standby.
+    MoveFromDamage,
+    PowerCut,
+    FailOver,
+    /// The cluster is restored before the old primary returns.
+    FailOverAndRestore(usize),
+    RollBack,
+    /// The standby misses the rollback, and the primary then dies.
+    RollBackAndFailOver,
+    /// The primary's disk goes back to before its last start.
+    OlderDisk,
+    OlderDiskAndRestore(usize),
+    /// The primary's machine starts without the folder of its volumes, and gets that at its next start.
+    LateDisk,
+    DeleteAndUndelete,
+    /// The other machine is removed, wiped and joined again, unless `keelson node remove` refuses.
+    ReplaceOther,
+}
+
+impl Step {
+    pub fn all(chance: &mut impl Rng) -> [Step; 17] {
+        use Step::*;
+        let backup = chance.random_range(0..12);
+        [
+            Pair,
+            Unpair,
+            BackUp,
+            Restore(backup),
+            Move,
+            MoveToDamage,
+            MoveFromDamage,
+            PowerCut,
+            FailOver,
+            FailOverAndRestore(backup),
+            RollBack,
+            RollBackAndFailOver,
+            OlderDisk,
+            OlderDiskAndRestore(backup),
+            LateDisk,
+            DeleteAndUndelete,
+            ReplaceOther,
+        ]
+    }
+
+    pub fn take(self, site: &mut Site) -> Result<()> {
+        let home = site.home()?;
+        match self {
+            Step::Pair => pair(site),
+            Step::Unpair => site.server.kubectl("annotate pvc db keelson.dev/standby-").map(drop),
+            Step::BackUp => site.back_up(),
+            Step::Restore(backup) => restore(site, backup),
+            Step::Move => move_away(site, home),
+            Step::MoveToDamage => damage_standby(site, 1 - home).and_then(|()| move_away(site, home)),
+            Step::MoveFromDamage => {
+                pair(site)?;
+                let row = site.replicate_row()?;
+                damage_primary(&site.workers[home].0, &row).and_then(|()| move_away(site, home))
+            }
+            Step::PowerCut => site.switch_off(home).and_then(|()| site.switch_on(home)),
+            Step::FailOver => fail_over(site, home).and_then(|()| site.switch_on(home)),
+            Step::FailOverAndRestore(backup) => {
+                fail_over(site, home)?;
+                restore(site, backup).and_then(|()| site.switch_on(home))
+            }
+            Step::RollBack => roll_back(site, |_| Ok(())),
+            Step::RollBackAndFailOver => miss_a_rollback(site, home),
+            Step::OlderDisk => go_back_in_time(site, home, |_| Ok(())),
+            Step::OlderDiskAndRestore(backup) => go_back_in_time(site, home, |site| restore(site, backup)),
+            Step::LateDisk => start_without_volumes(site, home),
+            Step::ReplaceOther => replace(site, 1 - home),
+            Step::DeleteAndUndelete => {
+                delete_claim(site)?;
+                site.keelson("undelete pvc/db")?;
+                site.server.kubectl("scale statefulset db --replicas=1").map(drop)
+            }
+        }
+    }
+}
+
+fn pair(site: &mut Site) -> Result<()> {
+    site.server.kubectl("annotate pvc db keelson.dev/standby=true --overwrite")?;
+    site.wait_for_standby()
+}
+
+fn restore(site: &mut Site, backup: usize) -> Result<()> {
+    site.keelson("down")?;
+    site.keelson(&format!("restore $SAFE/{} --replace", backup % site.backups)).map(drop)
+}
+
+fn move_away(site: &Site, home: usize) -> Result<()> {
+    site.keelson(&format!("volume move db --to {}", NODES[1 - home])).map(drop)
+}
+
+fn damage_standby(site: &mut Site, standby: usize) -> Result<()> {
+    pair(site)?;
+    let (row, machine) = (site.replicate_row()?, &site.workers[standby].0);
+    let places = format!("grep -zaboH {row} {}/*/.standby/*/filesystem | tr '\\0:' '\\n '", images_of(machine));
+    let overwrite = "printf ROW | dd of=$image seek=$offset bs=1 conv=notrunc,fsync status=none";
+    machine.shell(&format!("{places} | while read image offset _; do {overwrite}; done")).map(drop)
+}
+
+/// Leaves the old primary off.
+fn fail_over(site: &mut Site, home: usize) -> Result<()> {
+    pair(site)?;
+    site.replicate_row()?;
+    site.switch_off(home)?;
+    site.keelson("volume failover db --machine-is-off")?;
+    site.write_row().map(drop)
+}
+
+fn roll_back(site: &mut Site, before: impl FnOnce(&mut Site) -> Result<()>) -> Result<()> {
+    let name = site.write_row()?;
+    site.keelson(&format!("volume snapshot db --name={name}"))?;
+    let discarded = if site.has_standby()? { site.replicate_row()? } else { site.write_row()? };
+    before(site)?;
+    site.keelson(&format!("volume rollback db --to={name} --yes"))?;
+    site.judge.do_without(&discarded);
+    Ok(())
+}
+
+fn miss_a_rollback(site: &mut Site, home: usize) -> Result<()> {
+    pair(site)?;
+    roll_back(site, |site| site.switch_off(1 - home))?;
+    site.switch_off(home)?;
+    site.switch_on(1 - home)?;
+    eventually("the standby has reported", || {
+        site.server.kubectl("get pv --output=yaml").and_then(|all| require(all.contains("lacksRollback"), all))
+    })?;
+    assert_fails(site.keelson("volume failover db --machine-is-off"), "from before the last rollback");
+    site.switch_on(home)
+}
+
+/// `meanwhile` runs while the machine is off, before it starts with the older disk.
+fn go_back_in_time(site: &mut Site, home: usize, meanwhile: impl FnOnce(&mut Site) -> Result<()>) -> Result<()> {
+    site.switch_off(home)?;
+    site.power_on(home)?;
+    let before = site.copy_disk(home)?;
+    site.up(home)?;
+    let later = if site.has_standby()? { site.replicate_row()? } else { site.write_row()? };
+    site.switch_off(home)?;
+    site.workers[home].1.replace_by(&before)?;
+    site.judge.lose_unless_on(&later, &site.workers[1 - home].0)?;
+    meanwhile(site)?;
+    site.switch_on(home)
+}
+
+fn start_without_volumes(site: &mut Site, home: usize) -> Result<()> {
+    restart_after(site, home, "mv volumes volumes.late && mkdir volumes")?;
+    eventually("the volume is missed", || {
+        assert!(site.in_pod("true").is_err(), "a pod has started without the volume's disk");
+        let said = site.why();
+        require(said.contains("directory is missing") || said.contains("or the disk of"), said)
+    })?;
+    restart_after(site, home, "mv volumes $(mktemp -d early.XXX) && mv volumes.late volumes")
+}
+
+/// Cuts a machine's power, and runs a line of shell in the directory of its agent before it starts again.
+fn restart_after(site: &mut Site, node: usize, line: &str) -> Result<()> {
+    site.switch_off(node)?;
+    site.power_on(node)?;
+    let machine = &site.workers[node].0;
+    let root = machine.cluster.root().display();
+    machine.shell(&format!("cd {root}/var/lib/keelson/nodes/*/agent && {line} && sync -f ."))?;
+    site.up(node)
+}
+
+fn replace(site: &mut Site, node: usize) -> Result<()> {
+    if let Err(refusal) = site.keelson(&format!("node remove {}", NODES[node])) {
+        println!("     {refusal}");
+        return site.server.kubectl(&format!("uncordon {}", NODES[node])).map(drop);
+    }
+    let machine = &site.workers[node].0;
+    machine.keelson("down", &["--purge", "--yes"])?;
+    site.judge.forget_discarded();
+    start(machine, &site.server.invitation("worker")?).map(drop)
+}
