@@ -34,6 +34,7 @@ use crate::{
     repair, restored, roles,
     settings::{Settings, Trusted},
     storage::{self, Endpoints, Store, StoreTls},
+    survey,
 };
 
 #[derive(Debug, thiserror::Error)]
@@ -146,10 +147,10 @@ pub(crate) async fn serve(
         () = process.shutdown.begun() => return Ok(()),
     };
     definitions_check.set_ok();
-    tokio::select! {
-        () = restored::prepare(&cluster) => {}
+    let start = tokio::select! {
+        start = async { restored::prepare(&cluster).await; survey::Start::check(&cluster).await } => start,
         () = process.shutdown.begun() => return Ok(()),
-    }
+    };
 
     let history = security
         .history
@@ -187,7 +188,8 @@ pub(crate) async fn serve(
         Box::pin(supervised!("metrics-ports", monitoring.keep())),
         Box::pin(supervised!("credentials", credentials::keep(&cluster, &options))),
         Box::pin(supervised!("service-repair", repair::keep(&cluster))),
-        Box::pin(supervised!("volume-survey", crate::controllers::survey::keep(&cluster))),
+        Box::pin(supervised!("volume-survey", survey::keep(&cluster))),
+        Box::pin(supervised!("late-nodes", start.finish(&cluster))),
         Box::pin(supervised!("api-services", aggregation::keep(&cluster))),
         Box::pin(supervised!("image-copies", apiserver_handlers::images::keep(&cluster))),
         Box::pin(supervised!("cluster-roles", roles::keep(&cluster, || roles_check.set_ok()))),

@@ -23,14 +23,9 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 const CONCURRENT_WRITES: usize = 32;
 
-/// Returns the number of the cluster's incarnation, which is 0 unless it was ever restored or recovered.
-pub fn incarnation(cluster: &Cluster) -> i64 {
-    let own = cluster.settings().node_client.as_ref().and_then(Component::of_files);
-    own.map_or(0, |own| own.incarnation.cast_signed())
-}
-
 pub async fn prepare(cluster: &Cluster) {
-    let incarnation = incarnation(cluster);
+    let own = cluster.settings().node_client.as_ref().and_then(Component::of_files);
+    let incarnation = own.map_or(0, |own| own.incarnation.cast_signed());
     // A snapshot can be restored with its own revisions, which then do not tell what is from the backup.
     if incarnation == 0 || cluster.cache().revision() < incarnation {
         return;

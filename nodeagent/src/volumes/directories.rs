@@ -135,7 +135,7 @@ async fn check(
         let objects = || [reference(volume.as_ref())].into_iter().chain(claim.clone());
         let reported = before.get(&name).copied();
         let ensured = context.provision.ensure(&context.client, directories, volume).await;
-        if matches!(ensured, Ok(()) | Err(provision::Error::Busy(State::Behind)))
+        if matches!(ensured, Ok(()) | Err(provision::Error::Lost { .. } | provision::Error::Busy(State::Behind)))
             && let Err(error) = context.provision.remember(&context.client, directories, volume).await
         {
             is_done = false;

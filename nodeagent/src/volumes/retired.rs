@@ -53,10 +53,16 @@ pub async fn list_with_leftovers(context: &Context) -> Result<Vec<Retired>, BoxE
     Ok([list(context).await?, leftovers].concat())
 }
 
-/// Lists the node's whole copies, for the survey after a restore of the cluster.
+/// Lists the node's whole copies, for the API server's survey.
 pub async fn list_held(context: &Context) -> io::Result<Vec<Held>> {
     let images = context.images();
     blocking_within("the copies of volumes", FILE_SYSTEM_TIMEOUT, move || images.held()).await?
+}
+
+/// Withdraws the release of a copy that has turned out to be needed.
+pub async fn keep(context: &Context, id: &str) -> io::Result<()> {
+    let id = id.to_owned();
+    on_disk(context, move |pool| pool.retirement().keep(&id)).await
 }
 
 /// Frees the oldest copy that would go anyway, because the disk is short of room. Returns false if there is none.
@@ -142,8 +148,7 @@ async fn keep_standbys_of_undeleted(context: &Context, copies: &[Retired]) -> Re
         let Some(volume) = fetch(&context.client, &copy.volume).await? else { continue };
         let claim = claim_of(&volume).and_then(|claim| claim.uid.clone());
         if state_of(&volume).given_up.is_some_and(|given_up| given_up.claim != claim) {
-            let id = copy.id.clone();
-            on_disk(context, move |pool| pool.retirement().keep(&id)).await?;
+            keep(context, &copy.id).await?;
         }
     }
     Ok(())

@@ -15,6 +15,8 @@ use serde_json::json;
 use crate::modes;
 use crate::untrusted::Handle;
 
+/// An upper bound of the tick of the kernel's clock for files.
+pub(crate) const TICK: SignedDuration = SignedDuration::from_millis(50);
 /// The attribute with the SELinux label. It is not copied, because the label belongs to the machine and another machine may reject
 /// it.
 const SELINUX: &str = "security.selinux";
@@ -100,7 +102,7 @@ impl Entry {
     /// Returns true if any change after `now` gives the file another ctime. The kernel's clock for files moves in ticks, and some file
     /// systems keep whole seconds.
     pub fn is_settled(&self, now: Timestamp) -> bool {
-        let tick = SignedDuration::from_millis(if self.changed().subsec_nanosecond() == 0 { 2000 } else { 50 });
+        let tick = if self.changed().subsec_nanosecond() == 0 { SignedDuration::from_secs(2) } else { TICK };
         now.duration_since(self.changed()).abs() > tick
     }
 

@@ -72,7 +72,13 @@ impl Images {
             let slot = Slot::Standby(volume.clone());
             let Some((directory, (image, _))) = self.directory(&slot)?.zip(self.find(&slot)?) else { continue };
             let (owner, role) = (owner::read(&directory), Role::Standby);
-            held.extend(of_standby(&image)?.map(|provenance| Held { id: None, volume, owner, role, provenance }));
+            held.extend(of_standby(&image)?.map(|provenance| Held {
+                volume,
+                owner,
+                role,
+                provenance,
+                ..Held::default()
+            }));
         }
         for Entry { copy, .. } in self.in_place()? {
             others.push((self.provenance(&copy.volume)?, Role::Primary, copy));
@@ -88,8 +94,9 @@ impl Images {
             };
             others.push((provenance, Role::Retired, entry.copy));
         }
-        for (provenance, role, Retired { id, volume, owner, .. }) in others {
-            held.extend(provenance.map(|provenance| Held { id: Some(id), volume, owner, role, provenance }));
+        for (provenance, role, Retired { id, volume, owner, shape, fate, .. }) in others {
+            let (id, is_released) = (Some(id), fate == Fate::Released);
+            held.extend(provenance.map(|provenance| Held { id, volume, owner, role, provenance, shape, is_released }));
         }
         Ok(held)
     }

@@ -2,13 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use keelson_objects::storage::sized::Shape;
 use serde_json::{Value, json};
 
-use crate::lineage::Lineage;
+use crate::lineage::{Lineage, Order};
 use crate::moves::{ARRIVAL, Arrival};
 use crate::outdated::{Held, Newer, Provenance, Remembered, Role, SURVEY, Survey};
 use crate::retired::Owner;
 use crate::standby::REPORT;
+use crate::table::Activity;
 use crate::volume::{Volume, next_generation};
 
 /// What the nodes have responded at one time.
@@ -23,27 +25,31 @@ pub struct Responses {
     pub given_up: BTreeSet<String>,
 }
 
-/// Returns what is to be remembered of a primary that has this copy. The volume must have been read before the copy.
-pub fn remember(volume: &Volume, own: &Provenance) -> Option<Remembered> {
+/// Returns what is to be remembered of a primary that has this copy, or none. The volume must have been read before the copy.
+pub fn remember(volume: &Volume, own: Option<&Provenance>) -> Option<Remembered> {
     let (generation, earlier) = (volume.generation(), volume.remembered());
+    let Some(own) = own else {
+        return earlier.map(|earlier| Remembered { is_missing: volume.pair.is_none(), ..earlier.clone() });
+    };
     // A copy that a person has put in place by hand may have no lineage.
-    let lineage = own.lineage.clone()?;
-    match earlier {
-        Some(earlier) if lineage.is_behind(&earlier.lineage) => Some(Remembered { is_lost: true, ..earlier.clone() }),
+    let own = own.lineage.as_ref()?;
+    let (lineage, is_lost) = match earlier.map(|earlier| &earlier.lineage) {
+        Some(earlier) if own.is_behind(earlier) => (earlier, true),
         // Each update of a standby is a step, and the standby remembers those.
-        Some(earlier) if volume.pair.is_some() && lineage.id() == earlier.lineage.id() => {
-            Some(Remembered { is_lost: false, ..earlier.clone() })
-        }
-        _ => Some(Remembered { generation, lineage, is_lost: false }),
-    }
+        Some(earlier) if volume.pair.is_some() && own.id() == earlier.id() => (earlier, false),
+        _ => (own, false),
+    };
+    Some(Remembered { generation, lineage: lineage.clone(), is_lost, is_missing: false })
 }
 
 impl Provenance {
     /// Returns true if this copy has writes that the other one lacks, and was not superseded by it.
     fn is_newer_than(&self, other: &Provenance) -> bool {
-        let has_other_writes =
-            self.lineage.as_ref().zip(other.lineage.as_ref()).is_some_and(|(own, it)| it.is_behind(own));
-        self.generation > other.generation || (self.generation == other.generation && has_other_writes)
+        match self.lineage.as_ref().zip(other.lineage.as_ref()).map(|(own, it)| own.compare(it)) {
+            Some(Order::Same | Order::Ancestor) => false,
+            Some(Order::Descendant | Order::Diverged) => self.generation >= other.generation,
+            Some(Order::Unrelated) | None => self.generation > other.generation,
+        }
     }
 }
 
@@ -54,13 +60,27 @@ impl Held {
         self.id.iter().all(is_plain) && self.provenance.lineage.iter().all(Lineage::is_valid)
     }
 
+    /// Returns true if this copy on that node is the volume's primary or its standby, which changes all the time and compares itself.
+    fn is_in_use(&self, node: &str, volume: &Volume) -> bool {
+        match self.role {
+            _ if self.volume != volume.name => false,
+            Role::Primary => node == volume.node,
+            Role::Standby => node == volume.node || volume.standby() == Some(node),
+            Role::Retired => false,
+        }
+    }
+
     /// Returns the provenance with which this copy competes for the volume's place, if it does.
     ///
     /// A claim may have been created again with another volume since the backup, as by a recovery or a restore of its data. That
     /// volume's creation counts as a generation, since those are times too.
     fn as_rival_of(&self, volume: &Volume, claim: Option<&Owner>, known: &BTreeSet<String>) -> Option<Provenance> {
         if self.volume == volume.name {
-            return Some(self.provenance.clone());
+            // A copy that the volume has superseded counts again once the volume has lost its writes.
+            let lost = volume.remembered().filter(|_| volume.has_lost_writes()).zip(self.provenance.lineage.as_ref());
+            let counts_again = lost.is_some_and(|(lost, own)| lost.lineage.continues(own));
+            let generation = self.provenance.generation.max(if counts_again { volume.generation() } else { 0 });
+            return Some(Provenance { generation, ..self.provenance.clone() });
         }
         let (own, claim) = self.owner.as_ref().zip(claim).filter(|_| !known.contains(&self.volume))?;
         let is_later = (&own.namespace, &own.name) == (&claim.namespace, &claim.name) && own.since > claim.since;
@@ -69,41 +89,79 @@ impl Held {
     }
 }
 
+/// Returns true if a node has a copy that has gone on from what the volume remembers, and that its objects do not know. The store may
+/// then have gone back in time without a restore, and a survey has to tell.
+pub fn is_suspect(volume: &Volume, copies: &BTreeMap<String, Vec<Held>>) -> bool {
+    let Some(remembered) = volume.remembered().filter(|_| !volume.is_outdated()) else { return false };
+    let has_gone_on = |Provenance { generation, lineage }: &Provenance| match lineage
+        .as_ref()
+        .map(|lineage| lineage.compare(&remembered.lineage))
+    {
+        Some(Order::Descendant) => *generation >= volume.generation(),
+        Some(Order::Same) => *generation > volume.generation(),
+        _ => false,
+    };
+    copies.iter().any(|(node, copies)| {
+        copies.iter().any(|it| it.volume == volume.name && !it.is_in_use(node, volume) && has_gone_on(&it.provenance))
+    })
+}
+
+/// Returns the shape of the image that has taken the place of a directory volume, if its objects are from before that conversion.
+pub fn converted(volume: &Volume, responses: &Responses) -> Option<Shape> {
+    let is_own = |held: &&Held| held.volume == volume.name && held.role == Role::Primary;
+    let [own] = Vec::from_iter(responses.copies.get(&volume.node)?.iter().filter(is_own))[..] else { return None };
+    own.shape.filter(|_| volume.may_begin(Activity::Convert).is_ok())
+}
+
+fn is_in_doubt(volume: &Volume) -> bool {
+    volume.awaits_nodes() || volume.has_lost_writes() || volume.newer_copy().is_some()
+}
+
 /// Returns true if the nodes have to be asked for this volume, given those that are Ready.
 pub fn is_due(volume: &Volume, ready: &BTreeSet<String>) -> bool {
     let has_new_node = volume.survey.as_ref().is_some_and(|survey| !ready.is_subset(&survey.heard));
-    has_new_node || volume.awaits_nodes() || volume.newer_copy().is_some()
+    has_new_node || is_in_doubt(volume) || volume.survey.as_ref().is_some_and(|survey| survey.is_lost)
 }
 
 /// Returns the survey of a volume with this claim after these responses, or `None` if it has none.
 pub fn survey(volume: &Volume, claim: Option<&Owner>, responses: &Responses) -> Option<Survey> {
-    let before = volume.survey.clone()?;
-    let Some(at_home) = responses.copies.get(&volume.node) else {
-        return Some(Survey { is_complete: before.is_complete || responses.given_up.contains(&volume.node), ..before });
-    };
-    let own = at_home.iter().find(|held| held.volume == volume.name && held.role == Role::Primary);
+    let first = || volume.has_lost_writes().then(|| Survey { is_complete: true, ..Survey::default() });
+    let (mut before, is_lost) = (volume.survey.clone().or_else(first)?, volume.has_older_disk());
+    if is_lost && !before.is_lost {
+        before = Survey { heard: BTreeSet::new(), is_complete: false, ..before };
+    }
+    let at_home = responses.copies.get(&volume.node);
+    let own = at_home.into_iter().flatten().find(|held| held.volume == volume.name && held.role == Role::Primary);
+    if at_home.is_none() || (own.is_none() && volume.has_switched_since_survey()) {
+        let is_complete = before.is_complete || responses.given_up.contains(&volume.node);
+        return Some(Survey { is_complete, is_lost, ..before });
+    }
     let own = own.map(|Held { provenance, .. }| Provenance {
         generation: provenance.generation.max(volume.generation()),
         lineage: provenance.lineage.clone(),
     });
     // What a person has done on a node since it was heard is their choice.
-    let is_open = volume.awaits_nodes() || volume.newer_copy().is_some();
+    let is_open = is_in_doubt(volume);
     let mut rivals = Vec::new();
     for (node, copies) in responses.copies.iter().filter(|(node, _)| is_open || !before.heard.contains(*node)) {
-        // The volume's own standby changes all the time, and compares itself.
-        let is_in_use = |held: &&Held| match held.role {
-            _ if held.volume != volume.name => false,
-            Role::Primary => *node == volume.node,
-            Role::Standby => *node == volume.node || volume.standby() == Some(node),
-            Role::Retired => false,
-        };
-        for held in copies.iter().filter(|held| held.is_valid() && !is_in_use(held)) {
+        for held in copies.iter().filter(|held| held.is_valid() && !held.is_in_use(node, volume)) {
             let provenance = held.as_rival_of(volume, claim, &responses.known);
-            rivals.extend(provenance.map(|provenance| Newer { node: node.clone(), id: held.id.clone(), provenance }));
+            rivals.extend(provenance.map(|provenance| Newer {
+                node: node.clone(),
+                id: held.id.clone(),
+                provenance,
+                is_other_volume: held.volume != volume.name,
+            }));
         }
     }
     // A copy that was found counts also when its node has stopped, or when it has become another claim.
-    rivals.extend(volume.newer_copy().cloned());
+    if let Some(mut found) = before.newer.clone() {
+        // Only a person gives it up. A failover does not, unless the copy is of a release without lineages.
+        if volume.has_switched_since_survey() && found.provenance.lineage.is_some() {
+            found.provenance.generation = volume.generation() + 1;
+        }
+        rivals.push(found);
+    }
     rivals.retain(|Newer { provenance, .. }| match &own {
         Some(own) => provenance.is_newer_than(own),
         None => provenance.generation >= volume.generation(),
@@ -115,7 +173,7 @@ pub fn survey(volume: &Volume, claim: Option<&Owner>, responses: &Responses) -> 
         .reduce(|best, next| if is_superior(&next.provenance, &best.provenance) { next } else { best });
     let heard = BTreeSet::from_iter(before.heard.iter().chain(responses.copies.keys()).cloned());
     let is_complete = before.is_complete || responses.awaited.is_subset(&heard);
-    Some(Survey { heard, is_complete, newer })
+    Some(Survey { heard, is_complete, newer, generation: volume.generation(), is_lost })
 }
 
 /// Returns the annotations by which a person has the volume go on with its own copy. `now` is in microseconds since the epoch.
@@ -144,7 +202,7 @@ mod tests {
 
     fn responses<const N: usize>(copies: [(&str, Role, Provenance); N]) -> Responses {
         let response = |(node, role, provenance): (&str, _, _)| {
-            (node.to_owned(), vec![Held { id: None, volume: "v".into(), owner: None, role, provenance }])
+            (node.to_owned(), vec![Held { volume: "v".into(), role, provenance, ..Held::default() }])
         };
         Responses { copies: copies.map(response).into(), ..Responses::default() }
     }
@@ -163,7 +221,7 @@ mod tests {
             (copy(0, &old.branch(2).branch(4)), false),
             (copy(0, &Lineage::new(6)), false),
         ] {
-            volume.remembered = remember(&volume, &own);
+            volume.remembered = remember(&volume, Some(&own));
             assert_eq!(volume.is_outdated(), is_outdated, "{own:?}");
         }
     }
@@ -198,10 +256,27 @@ mod tests {
         assert!(!is_due(&running, &["a".to_owned()].into()) && is_due(&running, &["b".to_owned()].into()));
         let outdated = after(&running, &responses([own, ("b", Role::Primary, newer)]));
         assert_eq!(after(&outdated, &alone).hold(), Some(State::Outdated), "the newer copy's node has stopped");
+    }
 
-        let arrival = serde_json::from_value(accepted(&outdated, 9)[ARRIVAL].take()).ok();
-        let moves = crate::moves::State { arrival, ..Default::default() };
-        assert_eq!(Volume { moves, ..outdated }.hold(), None);
+    #[test]
+    fn a_failover_gives_up_no_copy_that_is_newer_than_the_standby() {
+        let (old, newest) = (Lineage::new(1), Lineage::new(1).branch(2).next_step());
+        let outdated = after(
+            &restored(),
+            &responses([("a", Role::Primary, copy(0, &old)), ("c", Role::Retired, copy(0, &newest))]),
+        );
+        let switched = outdated.switched("b", Arrival { generation: 9, at: 0 });
+        for (role, standby, hold) in [
+            (Role::Standby, newest.clone(), Some(State::Unconfirmed)),
+            (Role::Primary, old.branch(2), Some(State::Outdated)),
+            (Role::Primary, newest, None),
+        ] {
+            assert_eq!(
+                after(&switched, &responses([("b", role, copy(0, &standby))])).hold(),
+                hold,
+                "{role:?} {standby:?}"
+            );
+        }
     }
 
     #[test]
@@ -217,12 +292,54 @@ mod tests {
             let mut said = responses([("a", Role::Primary, copy(0, &Lineage::new(1)))]);
             let (volume, provenance) = ("w".to_owned(), copy(0, &Lineage::new(2)));
             said.known.extend(is_known.then(|| volume.clone()));
-            said.copies.insert(
-                "b".into(),
-                vec![Held { id: None, volume, owner: Some(owner), role: Role::Primary, provenance }],
-            );
+            said.copies.insert("b".into(), vec![Held { volume, owner: Some(owner), provenance, ..Held::default() }]);
             let found = survey(&restored(), Some(&claim("db", Some(10))), &said).and_then(|survey| survey.newer);
             assert_eq!(found.is_some(), is_newer, "{:?}", said.copies);
+        }
+    }
+
+    #[test]
+    fn a_superseded_copy_is_newer_while_the_volume_has_lost_its_writes() {
+        let (old, moved) = (Lineage::new(1), Lineage::new(1).branch(2));
+        let moves = crate::moves::State { arrival: Some(Arrival { generation: 9, at: 0 }), ..Default::default() };
+        let remembered = Some(Remembered { generation: 9, lineage: moved.branch(3), is_lost: true, is_missing: false });
+        let lost = Volume { moves, remembered, survey: None, ..restored() };
+        let with_disk = |own| responses([("a", Role::Primary, own), ("b", Role::Retired, copy(7, &moved))]);
+        assert!(lost.awaits_nodes());
+        let outdated = after(&lost, &with_disk(copy(0, &old)));
+        assert_eq!(outdated.newer_copy().map(|newer| newer.node.as_str()), Some("b"));
+        assert_eq!(after(&outdated, &with_disk(copy(9, &moved.branch(3)))).newer_copy(), None);
+    }
+
+    #[test]
+    fn a_volume_without_its_copy_is_outdated_only_if_another_node_has_one() {
+        let (own, mut volume) = (copy(0, &Lineage::new(1)), Volume { survey: None, ..restored() });
+        for found in [Some(&own), None] {
+            volume.remembered = remember(&volume, found);
+        }
+        let mut said = Responses { copies: [("a".to_owned(), Vec::new())].into(), ..Responses::default() };
+        assert_eq!(after(&volume, &said).hold(), None);
+        said.copies.extend(responses([("b", Role::Retired, own)]).copies);
+        assert_eq!(after(&volume, &said).hold(), Some(State::Outdated));
+    }
+
+    #[test]
+    fn only_an_unknown_continuation_makes_the_store_suspect() {
+        let lineage = Lineage::new(1).branch(2);
+        let volume = Volume {
+            remembered: Some(Remembered { generation: 0, lineage: lineage.clone(), is_lost: false, is_missing: false }),
+            pair: Some(Pair { id: "p".into(), node: "b".into(), members: vec!["v".into()] }),
+            ..restored()
+        };
+        for (found, expected) in [
+            (("b", Role::Primary, copy(7, &lineage)), true),
+            (("c", Role::Standby, copy(0, &lineage.next_step())), true),
+            (("b", Role::Standby, copy(0, &lineage.next_step())), false),
+            (("a", Role::Primary, copy(0, &lineage.next_step())), false),
+            (("c", Role::Retired, copy(0, &lineage)), false),
+            (("c", Role::Primary, copy(7, &Lineage::new(1).branch(3))), false),
+        ] {
+            assert_eq!(is_suspect(&volume, &responses([found.clone()]).copies), expected, "{found:?}");
         }
     }
 

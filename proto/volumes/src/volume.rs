@@ -192,18 +192,34 @@ impl Volume {
         self.remembered.as_ref().filter(|it| it.generation == self.generation())
     }
 
-    /// Returns a newer copy which no switch and no person has superseded.
+    /// Returns a copy that is newer than the present primary's.
     pub fn newer_copy(&self) -> Option<&Newer> {
-        self.survey.as_ref()?.newer.as_ref().filter(|newer| newer.provenance.generation >= self.generation())
+        self.survey.as_ref().filter(|survey| survey.generation == self.generation())?.newer.as_ref()
     }
 
     pub fn is_outdated(&self) -> bool {
-        self.newer_copy().is_some() || self.remembered().is_some_and(|it| it.is_lost)
+        self.newer_copy().is_some() || self.has_older_disk()
     }
 
-    /// Returns true if the cluster was restored, and nodes have yet to say whether they have a newer copy.
+    /// Returns true if the primary's copy lacks writes that the volume remembers.
+    pub(crate) fn has_older_disk(&self) -> bool {
+        self.remembered().is_some_and(|it| it.is_lost)
+    }
+
+    /// Returns true if the volume has failed over since a newer copy was found, which may be newer than the new primary too.
+    pub(crate) fn has_switched_since_survey(&self) -> bool {
+        self.survey.as_ref().is_some_and(|survey| survey.newer.is_some() && survey.generation != self.generation())
+    }
+
+    /// Returns true if the primary's copy is missing, or lacks writes that the volume remembers.
+    pub fn has_lost_writes(&self) -> bool {
+        self.remembered().is_some_and(|it| it.is_lost || it.is_missing)
+    }
+
+    /// Returns true if the cluster or the primary has gone back in time, and nodes have yet to say whether they have a newer copy.
     pub fn awaits_nodes(&self) -> bool {
-        self.survey.as_ref().is_some_and(|survey| !survey.is_complete)
+        let Some(survey) = &self.survey else { return self.has_older_disk() };
+        !survey.is_complete || (self.has_older_disk() && !survey.is_lost) || self.has_switched_since_survey()
     }
 
     /// Returns true if the standby may have writes that the primary has lost.

@@ -263,6 +263,19 @@ fn too_old(requested: i64, floor: i64) -> StatusError {
 }
 
 impl WatchStream {
+    /// Ends the watch as expired if it resumes after a revision that the store has never had. The store has then gone back in time, and
+    /// the client has to list again. Upstream lets such a watch wait, and skips the changes up to that revision.
+    pub async fn expire_if_ahead(&mut self, store: &Store) -> Result<(), StatusError> {
+        if self.after > self.cache.revision() {
+            self.cache.caught_up(store).await?;
+        }
+        let (after, present) = (self.after, self.cache.revision());
+        if after > present {
+            self.fail(&StatusError::expired(format!("the store has gone back from revision {after} to {present}")));
+        }
+        Ok(())
+    }
+
     /// Waits for the next non-empty batch of events. Returns `None` when the stream has ended.
     pub async fn next(&mut self) -> Option<Vec<WatchItem>> {
         loop {

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 
+use http::Method;
 use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
 use keelson_objects::meta;
@@ -40,7 +41,8 @@ pub fn agent_client(cluster: &Cluster, node: &str, host: &str) -> Result<Client,
 #[keelson_process::boxed]
 pub async fn get_from_server(cluster: &Cluster, server: SocketAddr, path: &str) -> Result<Incoming, BoxError> {
     let host = server.ip().to_string();
-    get(client(cluster, &host, Some(SERVER.0))?, Destination::Host { host, port: server.port() }, path).await
+    send(client(cluster, &host, Some(SERVER.0))?, Method::GET, Destination::Host { host, port: server.port() }, path)
+        .await
 }
 
 pub async fn get_from_agent(
@@ -49,7 +51,7 @@ pub async fn get_from_agent(
     (host, port): (&str, u16),
     path: &str,
 ) -> Result<Incoming, BoxError> {
-    get(agent_client(cluster, node, host)?, Destination::Host { host: host.to_owned(), port }, path).await
+    send(agent_client(cluster, node, host)?, Method::GET, Destination::Host { host: host.to_owned(), port }, path).await
 }
 
 /// Returns a page of a Node's agent that is JSON of at most so many bytes.
@@ -64,8 +66,16 @@ pub async fn read_from_agent<T: DeserializeOwned>(
     Ok(serde_json::from_slice(&Limited::new(body, max_bytes).collect().await?.to_bytes())?)
 }
 
-async fn get(client: Client, destination: Destination, path: &str) -> Result<Incoming, BoxError> {
-    let response = client.send(http::Request::get(destination.uri(path)?).body(body(""))?).await?;
+/// Sends a POST without a body to a Node's agent.
+pub async fn post_to_agent(cluster: &Cluster, node: &Value, path: &str) -> Result<(), BoxError> {
+    let (host, port) = agent_address(node).ok_or("the node has no address")?;
+    let destination = Destination::Host { host: host.to_owned(), port };
+    send(agent_client(cluster, meta::name(node), host)?, Method::POST, destination, path).await.map(drop)
+}
+
+async fn send(client: Client, method: Method, destination: Destination, path: &str) -> Result<Incoming, BoxError> {
+    let request = http::Request::builder().method(method).uri(destination.uri(path)?);
+    let response = client.send(request.body(body(""))?).await?;
     match response.status() {
         http::StatusCode::OK => Ok(response.into_body()),
         status => Err(format!("it responds with {status}").into()),

@@ -106,8 +106,11 @@ fn outdated(inquiry: &Inquiry, claim: &Claim) -> Option<Problem> {
     let name = non_empty(&claim.spec.volume_name)?;
     let volume = keelson_volume::Volume::of_value(&inquiry.get(VOLUMES, "", name).found()?);
     match volume.newer_copy() {
-        Some(newer) => Some(NewerCopy(newer.node.clone(), newer.id.clone().unwrap_or("ID".into())).of(claim)),
-        None if volume.is_outdated() => Some(VolumeOutdated(volume.node).of(claim)),
+        Some(newer) => {
+            let cause = if newer.is_other_volume { LaterVolume } else { NewerCopy };
+            Some(cause(newer.node.clone(), newer.id.clone().unwrap_or("ID".into())).of(claim))
+        }
+        None if volume.is_outdated() && !volume.awaits_nodes() => Some(VolumeOutdated(volume.node).of(claim)),
         // The outage of the volume's own node matters more.
         None => inquiry
             .find("", &volume.node)

@@ -267,6 +267,7 @@ impl Calls {
             let request = self.request(caller, &route).await?;
             match self.gate.pipeline.serve(&request).await?.content {
                 Content::Watch(mut stream) => {
+                    Box::pin(stream.expire_if_ahead(self.gate.pipeline.cluster().store())).await?;
                     // This is how an informer asks whether it has seen everything.
                     if request.options.timeout_seconds == 1 {
                         stream.bookmark_at_once();

@@ -62,13 +62,14 @@ pub async fn send_last_writes(layout: &Layout, cluster: &Cluster, facts: &plan::
     }
 }
 
-/// Returns the node's volumes of which another machine has a copy.
+/// Returns the node's volumes of which another machine has a copy that is not newer.
 async fn find_volumes(layout: &Layout, cluster: &Cluster, node: &str) -> Result<(Client, Vec<PersistentVolume>)> {
     let (client, own) = (api::client(layout)?, cluster.node_names());
     let mut volumes = paired_volumes(&client, node).await?;
     volumes.retain(|volume| {
         let volume = state_of(volume);
-        volume.freshness() != Freshness::Missing && !own.iter().any(|own| volume.standby() == Some(own))
+        let is_elsewhere = !own.iter().any(|own| volume.standby() == Some(own));
+        is_elsewhere && volume.freshness() != Freshness::Missing && !volume.depends_on_standby()
     });
     Ok((client, volumes))
 }

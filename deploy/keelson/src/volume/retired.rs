@@ -1,16 +1,17 @@
 //! `keelson volume recover` and `keelson volume erase`, which have a node's copier act on a retired copy.
 
 use clap::Args;
-use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
+use k8s_openapi::api::core::v1::{Namespace, Node, PersistentVolume, PersistentVolumeClaim};
+use k8s_openapi::api::storage::v1::StorageClass;
 use keelson_cli::{Error, Result, in_time, say, volumes};
 use keelson_client::local_volumes::{affinity, path_on};
 use keelson_client::nodes::is_ready;
-use keelson_client::storage::{claim_of, volume_name};
-use keelson_client::{Client, ObjectKey, Patch, codecs, reference};
+use keelson_client::storage::{claim_of, class_of_volume, volume_name};
+use keelson_client::{Client, ObjectKey, Patch, annotation, codecs, reference};
 use keelson_copier::Job;
 use keelson_objects::storage::backups::RESTORING;
 use keelson_objects::storage::sized::{self, Mode};
-use keelson_objects::storage::{PROVISIONED_BY, directories};
+use keelson_objects::storage::{PROVISIONED_BY, directories, kept};
 use keelson_supervisor::api;
 use keelson_supervisor::backup::volumes::copier::Agent;
 use keelson_supervisor::cluster::Layout;
@@ -145,7 +146,18 @@ async fn create_objects(client: &Client, found: &Found, options: &Recover, name:
             in_time("create the claim", TIMEOUT, claims.create(&object(new_claim(&found.copy, &key, name))?)).await?
         }
     };
-    let volume = object(new_volume(found, &claim, name)?)?;
+    let mut volume: PersistentVolume = object(new_volume(found, &claim, name)?)?;
+    // The volume outlives a deletion of its claim as long as a new one of its class does.
+    let class =
+        retried("read the StorageClass", async || client.all::<StorageClass>().find(class_of_volume(&volume)).await)
+            .await?;
+    if let Some(period) = class.as_ref().and_then(|class| annotation(&class.metadata, kept::KEEP_DELETED)) {
+        let namespace =
+            retried("read the namespace", async || client.all::<Namespace>().get(&key.namespace).await).await?;
+        let owner = kept::owner(namespace.metadata.uid.as_deref().unwrap_or_default());
+        let keeping = [(kept::KEEP_DELETED.to_owned(), period.to_owned()), (kept::OWNER.to_owned(), owner)];
+        volume.metadata.annotations.get_or_insert_default().extend(keeping);
+    }
     in_time("create the volume", TIMEOUT, client.all::<PersistentVolume>().create(&volume)).await
 }
 

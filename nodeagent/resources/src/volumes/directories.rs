@@ -204,6 +204,7 @@ impl Directories {
             name: identity(volume)[0],
             has_period: kept::period_in(&volume.metadata.annotations).is_some(),
             claim: claim_of(volume).and_then(|claim| claim.uid.as_deref()),
+            has_rival: state_of(volume).newer_copy().is_some(),
         };
         self.images().delete_volume(deletion).map_err(Failure::at("remove", &path))?;
         Ok(true)

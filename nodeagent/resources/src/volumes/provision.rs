@@ -187,10 +187,10 @@ impl Provision {
         }
     }
 
-    /// Returns what the volume should remember. That stays as it is while the node has no copy.
+    /// Returns what the volume should remember.
     async fn compare(&self, directories: &Directories, volume: &PersistentVolume) -> Result<Option<Remembered>, Error> {
         let (state, own) = (state_of(volume), self.on_disk(directories, volume, Images::provenance).await?);
-        Ok(own.map_or(state.remembered().cloned(), |own| comparison::remember(&state, &own)))
+        Ok(comparison::remember(&state, own.as_ref()))
     }
 
     async fn on_disk<T: Send + 'static>(

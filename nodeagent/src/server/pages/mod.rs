@@ -25,6 +25,7 @@ use http::{Method, Response, StatusCode, header};
 use http_body_util::Full;
 use keelson_process::BoxError;
 use keelson_process::identity::Identity;
+use keelson_volume::outdated;
 use nodeagent_pods::context::Context;
 use nodeagent_pods::dispatcher::Directory;
 use permission::Authorizer;
@@ -71,6 +72,12 @@ impl Pages {
         if let Err(rejection) = self.authorizer.permit(peer, &request.method, path, &request.headers).await {
             return rejection;
         }
+        if let Some(id) = path.strip_prefix(outdated::KEEP_PATH).filter(|_| request.method == Method::POST) {
+            return match retired::keep(&self.context, id).await {
+                Ok(()) => text(StatusCode::OK, PLAIN, "ok"),
+                Err(error) => text(StatusCode::INTERNAL_SERVER_ERROR, PLAIN, error.to_string()),
+            };
+        }
         if !matches!(request.method, Method::GET | Method::HEAD) {
             return text(StatusCode::METHOD_NOT_ALLOWED, PLAIN, "405 method not allowed\n");
         }
@@ -110,7 +117,7 @@ impl Pages {
                 (JSON, json!(self.directories.read(disks::measure_directories(context.clone())).await).to_string())
             }
             "/stats/retired-copies" => (JSON, serde_json::to_string(&retired::list_with_leftovers(context).await?)?),
-            keelson_volume::outdated::AGENT_PATH => (JSON, serde_json::to_string(&retired::list_held(context).await?)?),
+            outdated::AGENT_PATH => (JSON, serde_json::to_string(&retired::list_held(context).await?)?),
             "/stats/summary" => {
                 let (disks, rates) = (disks().await, self.meter.measure(context).await?);
                 (JSON, summary::of(&sample().await?, &rates, &disks).to_string())

@@ -15,6 +15,7 @@ use rustic_core::repofile::{SnapshotFile, SnapshotId};
 
 use super::pass::{self, Account, Content, Item};
 use super::provenance::Provenance;
+use crate::entry;
 use crate::kernel::yielding;
 use crate::link::Link;
 use crate::record::boot_of;
@@ -87,6 +88,10 @@ impl<'a> Volume<'a> {
         // The record comes first, so that no backup is ahead of its source.
         let lineage =
             images.change_record(&File::open(&copy)?, |found| Some(next(found)))?.unwrap_or_else(|| next(None));
+        if !is_image {
+            // The record has changed the directory's ctime. Unless that has settled, idle pods would be paused.
+            std::thread::sleep(entry::TICK.unsigned_abs());
+        }
         // A snapshot of another boot is no parent. All files are then read, but data that the repository has is not sent again.
         let newest = earlier.into_iter().rfind(|snapshot| Provenance::of(snapshot).boot == boot);
         Ok(Volume {
@@ -190,7 +195,11 @@ impl<'a> Volume<'a> {
             return Err(io::Error::other("it has left its node during the copy"));
         }
         // A standby that was updated during the copy may lack writes of this backup, and must not pass for its continuation.
-        let recorded = self.images.change_record(&File::open(&self.copy)?, |found| found.map(Lineage::next_step))?;
+        let directory = File::open(&self.copy)?;
+        let step = || self.images.change_record(&directory, |found| found.map(Lineage::next_step));
+        let recorded = step()?;
+        // Nor must the backup pass for the copy, which pods go on writing to.
+        step()?;
         self.backend.publish(&snapshot.id)?;
         let summary = snapshot.summary.unwrap_or_default();
         Ok(Copied {

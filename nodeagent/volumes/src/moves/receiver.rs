@@ -43,7 +43,7 @@ pub fn serve(peer: &UnixStream, folder: &Path, name: &str, workspace: &Path, roo
     let mut receive = || {
         if if_found(folder.join(name).symlink_metadata())?.is_some() {
             return Err(io::Error::other(format!(
-                "{} exists already: rename or delete it",
+                "{} exists already, and may be the only copy of its data: `keelson volumes` lists it as a leftover, to recover or erase",
                 folder.join(name).display()
             )));
         }

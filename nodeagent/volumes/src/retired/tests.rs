@@ -96,7 +96,7 @@ fn a_deleted_volume_is_erased_only_after_its_period_and_for_its_last_claim() -> 
         node.shell("mkdir disk/volumes/w");
         for name in ["v", "w"] {
             node.images.note_owner(name, &owner("2"))?;
-            node.images.delete_volume(Deletion { name, has_period, claim: Some(claim) })?;
+            node.images.delete_volume(Deletion { name, has_period, claim: Some(claim), has_rival: false })?;
         }
         assert!(node.images.find(&Slot::Volume("v".into()))?.is_none());
         node.shell("test ! -e $v; test ! -e disk/volumes/w");

@@ -28,6 +28,8 @@ pub struct Deletion<'a> {
     pub has_period: bool,
     /// The UID in its `claimRef`.
     pub claim: Option<&'a str>,
+    /// True if the volume was deleted in favour of a newer copy, which may lack some of its writes.
+    pub has_rival: bool,
 }
 
 impl Images {
@@ -66,14 +68,14 @@ impl Images {
     }
 
     /// Erases or retires all that the node has under the name of a deleted volume. No pod may have the volume.
-    pub fn delete_volume(&self, Deletion { name, has_period, claim }: Deletion<'_>) -> io::Result<()> {
+    pub fn delete_volume(&self, Deletion { name, has_period, claim, has_rival }: Deletion<'_>) -> io::Result<()> {
         self.finish_unless_directory(name)?;
         let owner = self.copy_directory(name)?.and_then(|directory| owner::read(&directory));
         for slot in [Slot::Baseline, Slot::Converted, Slot::Snapshot] {
             self.erase_now(&slot(name.to_owned()))?;
         }
         remove_tree(&self.pool.folder.join(UNFINISHED).join(plain_name(name.as_ref())?))?;
-        if let Some(fate) = fate_of_deleted(has_period, claim, owner.as_ref()) {
+        if let Some(fate) = has_rival.then_some(Fate::Kept).or(fate_of_deleted(has_period, claim, owner.as_ref())) {
             self.retire_volume(name, Kind::Deleted, fate)?;
             return self.pool.trim().map(drop);
         }

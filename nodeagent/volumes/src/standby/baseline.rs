@@ -62,5 +62,6 @@ pub fn advance(images: &Images, name: &str, mirror: &Mirror, version: Version) -
     let length = mirror.copy.metadata()?.len();
     baseline.set_len(length)?;
     extents::windows(length)
-        .try_for_each(|window| extents::share_differences(&mirror.copy, &baseline, window).map(drop))
+        .try_for_each(|window| extents::share_differences(&mirror.copy, &baseline, window).map(drop))?;
+    image_files::sync(&baseline)
 }

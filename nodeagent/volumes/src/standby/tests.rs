@@ -357,6 +357,23 @@ fn a_damaged_primary_does_not_pass_its_damage_on_and_is_repaired() {
 }
 
 #[test]
+fn a_new_session_does_not_pass_on_damage_in_the_last_writes_of_an_idle_volume() {
+    let (a, b) = synced_pair();
+    session(&a, &b, |update| {
+        update();
+        write(&a, "w", 0, b"later");
+        let deadline = std::time::Instant::now() + Duration::from_secs(50);
+        while !(update() == Notice::Updated(0) && read(&a, Slot::Baseline) == read(&a, Slot::Volume)) {
+            assert!(std::time::Instant::now() < deadline, "the baseline stays behind");
+        }
+    });
+    let good = read(&a, Slot::Volume);
+    damage_primary(&a);
+    session(&a, &b, |update| update());
+    assert!(read(&a, Slot::Volume) != good && read(&b, Slot::Standby) == good);
+}
+
+#[test]
 fn a_difference_that_no_checksum_explains_keeps_both_copies() {
     let (a, b) = synced_pair();
     b.shell("rm -r disk/volumes/.sized/pool/.sums");
@@ -448,7 +465,7 @@ fn a_node_names_its_copies_and_retires_a_leftover_only_by_its_id() -> io::Result
     assert_eq!((primary.role, standby.role), (outdated::Role::Primary, outdated::Role::Standby));
     assert_eq!(primary.provenance, standby.provenance);
     Copies(&b.images).retire("v", None)?;
-    assert_eq!(Held { id: None, ..of_v(&b) }, Held { role: outdated::Role::Retired, ..standby });
+    assert_eq!(Held { id: None, shape: None, ..of_v(&b) }, Held { role: outdated::Role::Retired, ..standby });
 
     let [leftover] = &a.images.leftovers(|name| name == "w")?[..] else { panic!("there is one leftover") };
     a.images.retire_leftover("0000000000")?;

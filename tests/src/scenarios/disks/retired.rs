@@ -45,8 +45,13 @@ pub fn come_back_as_claims() -> Result<()> {
     create(&server, "persistentvolumeclaims", &small)?;
     create_stateful_set(&server, &pod("db", &image, "node-1"))?;
     run("echo directory >/data/mark")?;
+    keelson("backup $SAFE/plain")?;
     keelson("volume convert db")?;
     run("df -Pm /data | grep -q ' 2[0-9][0-9] ' && echo snapshot >/data/mark")?;
+    // Objects from before the conversion follow the disk.
+    keelson("down")?;
+    keelson("restore $SAFE/plain --replace")?;
+    assert_eq!(run("cat /data/mark")?, "snapshot");
     keelson("volume snapshot db --name=s")?;
 
     // The backup has a rollback that is cancelled afterwards.

@@ -49,13 +49,16 @@ causes! {
         ("{}", RECOVER_VOLUME.replace("NAME", volume));
 
     NewerCopy(node: String, id: String) as VolumeOutdated:
-        "the cluster was restored, and a copy on {node} has newer data than {this}. No new pod gets it",
-        ("to go on with that copy, stop the pods, delete the claim, and type: keelson volume recover {id}; to go on with the older data: {}", accept(this));
+        "a copy on {node} has newer data than {this}. No new pod gets it",
+        ("{}", choose(this, id));
+    LaterVolume(node: String, id: String) as VolumeOutdated:
+        "{this} has had another volume since the backup, which {node} has. That may have newer data, or may have begun empty. No new pod gets the claim",
+        ("{}", choose(this, id));
     VolumeOutdated(node: String):
         "{this} has lost writes, because the disk of {node} has gone back in time, or another disk is in its place. No new pod gets it",
         ("mount the right disk, restore a backup, or go on with the older data: {}", accept(this));
     AwaitsNodes as VolumeOutdated:
-        "the cluster was restored, and another node may have newer data of {this}. No new pod gets it until its own node and all that are Ready have responded",
+        "the cluster or a disk has gone back in time, and another node may have newer data of {this}. No new pod gets it until its own node and all that are Ready have responded",
         ("wait two minutes, and see that its own node runs. To go on at once: {}", accept(this));
 
     SharedMemoryFull(used: u64, total: u64) as VolumeFull: ("/dev/shm of {this} is full: {} of {} are used", size(used), size(total)),
@@ -94,6 +97,11 @@ causes! {
     StandbyUnconfirmed(node: String) as StandbyBehind:
         "the cluster was restored, and the standby of {this} on {node} may have newer data. No new pod gets it until both nodes have compared their copies",
         ("start both nodes. To go on without that standby, remove the claim's annotation {REQUEST}");
+}
+
+fn choose(claim: &Ref, id: &str) -> String {
+    let recover = format!("stop the pods, delete the claim, and type: keelson volume recover {id}");
+    format!("to go on with that copy, {recover}; to go on with the older data: {}. Both copies stay", accept(claim))
 }
 
 fn accept(claim: &Ref) -> String {

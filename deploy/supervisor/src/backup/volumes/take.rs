@@ -9,6 +9,7 @@ use keelson_cli::{Error, Result, in_time, retry, say};
 use keelson_client::local_volumes::{node_of, state_of};
 use keelson_client::{Client, ListOptions};
 use keelson_copier::{Copied, Job, Source};
+use keelson_volume::State;
 use serde::{Deserialize, Serialize};
 
 use super::choice::{self, Choice};
@@ -101,6 +102,11 @@ pub async fn take(
     }
     let mut records = taking.of_all_nodes(records).await;
     taking.follow_moves(&mut records).await?;
+    for record in &mut records {
+        if let Some(state @ (State::Outdated | State::Behind)) = state_of(&record.volume).hold() {
+            record.add_flaw(format!("the volume is {state}"));
+        }
+    }
     records.sort_by_key(Record::title);
     let images = super::pushed::take(layout, objects, series, tag).await?;
 

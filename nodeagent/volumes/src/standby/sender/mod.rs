@@ -30,8 +30,10 @@ const MAX_PAUSE: Duration = Duration::from_secs(3);
 /// The longest that a snapshot without a pause may hold back a volume's writes, which is a tenth of the time between two updates.
 /// If that is too short, the volume's pods are paused.
 const MAX_STALL: Duration = Duration::from_millis(300);
-/// The minimum time between two updates of the baselines. The next session sends again what the baselines lack.
-const BASELINE_INTERVAL: Duration = Duration::from_secs(60);
+/// The next session sends again what the baselines lack, with any damage that those blocks have got meanwhile. So the baselines
+/// follow each update, except that they wait so many times as long as they have last taken, up to a limit.
+const BASELINE_REST: u32 = 50;
+const MAX_BASELINE_REST: Duration = Duration::from_secs(60);
 /// A range with more holes than this is compared as a whole, since each hole costs a request.
 const MAX_COMPARED_HOLES: usize = 64;
 const MAX_UNSYNCED_BYTES: u64 = 64 << 20;
@@ -76,7 +78,7 @@ pub fn serve(images: &Images, names: Vec<String>, peer: &UnixStream, agent: &Uni
         yielding(|| sender.find_differences(member, baseline.as_ref().map(|(file, _)| file)))?;
     }
     // The first update gives all copies the record of one instant, also if none of them differs.
-    let (mut is_first, mut next_baselines) = (true, Instant::now());
+    let (mut is_first, mut baselines_lag, mut next_baselines) = (true, false, Instant::now());
     while let Ok((command, _)) = frame::read::<Command>(agent) {
         let (generation, handover) = match command {
             Command::Update { generation, handover } => (generation, handover),
@@ -98,12 +100,16 @@ pub fn serve(images: &Images, names: Vec<String>, peer: &UnixStream, agent: &Uni
         frame::write(agent, &notice, &[])?;
         let has_committed = matches!(notice, Notice::Updated(bytes) if is_first || bytes > 0);
         is_first &= !has_committed;
-        if has_committed && handover.is_none() && next_baselines <= Instant::now() {
+        baselines_lag |= has_committed;
+        // After an update that was skipped, the mirrors have more than the standby.
+        let (begun, is_committed) = (Instant::now(), matches!(notice, Notice::Updated(_)));
+        if baselines_lag && is_committed && handover.is_none() && next_baselines <= begun {
             for ((name, mirror), stamp) in sender.names.iter().zip(&sender.mirrors).zip(&sender.stamps) {
                 // A failure only leaves more work to the next session.
                 let _ = baseline::advance(images, name, mirror, stamp.version);
             }
-            next_baselines = Instant::now() + BASELINE_INTERVAL;
+            baselines_lag = false;
+            next_baselines = Instant::now() + (begun.elapsed() * BASELINE_REST).min(MAX_BASELINE_REST);
         }
     }
     Ok(())

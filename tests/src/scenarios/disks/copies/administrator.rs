@@ -1,5 +1,6 @@
 //! Does what `keelson why` advises for a volume that gets no pods, and always chooses the newer data where that is offered.
 
+use super::super::retired_copies;
 use super::site::Site;
 use crate::harness::{Result, eventually, require};
 
@@ -10,7 +11,8 @@ pub fn follow_advice(site: &Site) -> Result<Option<&'static str>> {
         return site.keelson("volume failover db").map(|_| Some("failover"));
     }
     if let Some((id, _)) = said.split_once("keelson volume recover ").and_then(|(_, rest)| rest.split_once(';')) {
-        require(site.keelson("volumes")?.contains(&format!("\n{id} ")), "the newer copy is not listed")?;
+        let listed = retired_copies(&site.server)?.into_iter().find(|copy| copy.id == id);
+        require(listed.is_some_and(|copy| copy.freed_at().is_none()), "the newer copy is not listed as kept")?;
         delete_claim(site)?;
         site.keelson(&format!("volume recover {id}"))?;
         return site.server.kubectl("scale statefulset db --replicas=1").map(|_| Some("recover"));

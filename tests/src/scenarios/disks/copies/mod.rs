@@ -32,6 +32,13 @@ pub fn outlast_older_disks() -> Result<()> {
     Ok(())
 }
 
+/// The newest copy is one that had been released, and then that of a failover which the server has forgotten.
+pub fn outlast_lost_successors() -> Result<()> {
+    let steps = [Step::OlderDiskAfterMoves, Step::DeleteAndUndelete, Step::DeleteAndRestore, Step::OlderServer];
+    assert_eq!(play(&steps)?, ["recover"; 3]);
+    Ok(())
+}
+
 /// `PLAY` has the steps of a failed sequence, as that prints them, and takes the place of the seeds.
 pub fn seeded() -> Result<()> {
     if let Ok(steps) = std::env::var("PLAY") {

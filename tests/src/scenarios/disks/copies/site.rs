@@ -13,6 +13,7 @@ pub const NODES: [&str; 2] = ["left", "right"];
 
 pub struct Site {
     pub server: Machine,
+    server_disk: Disk,
     pub workers: [(Machine, Disk); 2],
     pub judge: Judge,
     /// The number of the cluster's backups. The first one is from before the volume had a standby.
@@ -24,6 +25,7 @@ impl Site {
     pub fn start() -> Result<Site> {
         let wire = super::super::Site::new()?;
         let (server, image) = (wire.fleet.machine("server")?, wire.push("1")?);
+        let server_disk = new_disk(&server, FileSystem::Ext4, true)?;
         start(&server, "up")?;
         server.kubectl("cordon node-1")?;
         let worker = |index: usize, file_system| {
@@ -43,9 +45,9 @@ impl Site {
         pod["spec"]["containers"][0]["command"][2] = "trap exit TERM; touch /data/rows; sleep 1d & wait".into();
         create_stateful_set(&server, &pod)?;
         server.shell(&in_safe(&wire, "mkdir $SAFE"))?;
-        let mut site = Site { server, workers, judge: Judge::default(), backups: 0, wire };
+        let mut site = Site { server, server_disk, workers, judge: Judge::default(), backups: 0, wire };
         site.write_row()?;
-        site.back_up().map(|()| site)
+        site.back_up("").map(|()| site)
     }
 
     pub fn keelson(&self, words: &str) -> Result<String> {
@@ -93,8 +95,8 @@ impl Site {
         })
     }
 
-    pub fn back_up(&mut self) -> Result<()> {
-        self.keelson(&format!("backup $SAFE/{}", self.backups))?;
+    pub fn back_up(&mut self, options: &str) -> Result<()> {
+        self.keelson(&format!("backup $SAFE/{} {options}", self.backups))?;
         self.backups += 1;
         Ok(())
     }
@@ -124,6 +126,19 @@ impl Site {
     pub fn copy_disk(&self, node: usize) -> Result<TempPath> {
         let ((machine, disk), copy) = (&self.workers[node], NamedTempFile::new()?.into_temp_path());
         machine.while_frozen(|| disk.copy_to(&copy)).map(|()| copy)
+    }
+
+    /// Puts the server's disk back to what it was before `meanwhile`.
+    pub fn rewind_server(&mut self, meanwhile: impl FnOnce(&mut Site) -> Result<()>) -> Result<()> {
+        let copy = NamedTempFile::new()?.into_temp_path();
+        self.server.while_frozen(|| self.server_disk.copy_to(&copy))?;
+        meanwhile(self)?;
+        self.server.within(|| self.server_disk.cut())?;
+        self.server.power_cut()?;
+        self.server_disk.replace_by(&copy)?;
+        self.wire.fleet.boot(&mut self.server)?;
+        mount(&self.server, &self.server_disk, true)?;
+        start(&self.server, "up").map(drop)
     }
 
     pub fn rows_on_disks(&self) -> Result<Rows> {

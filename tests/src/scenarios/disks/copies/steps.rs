@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::super::backups::assert_fails;
 use super::super::retired::damage_primary;
+use super::super::volume_moves::volume;
 use super::super::{images_of, start};
 use super::administrator::delete_claim;
 use super::site::{NODES, Site};
@@ -22,6 +23,8 @@ pub enum Step {
     MoveToDamage,
     /// The primary gets a bad block before the volume moves to its standby.
     MoveFromDamage,
+    /// The same, with a power cut in between, after which the two nodes have to find what differs.
+    MoveFromDamageAfterCut,
     PowerCut,
     FailOver,
     /// The cluster is restored before the old primary returns.
@@ -34,13 +37,19 @@ pub enum Step {
     OlderDiskAndRestore(usize),
     /// The primary's machine starts without the folder of its volumes, and gets that at its next start.
     LateDisk,
+    /// The volume moves away and back, and its disk then goes back to before that.
+    OlderDiskAfterMoves,
+    /// The server's disk goes back to before a failover, and the old primary then returns.
+    OlderServer,
     DeleteAndUndelete,
+    /// The volume is backed up, and deleted for good. The cluster is then restored with its volumes.
+    DeleteAndRestore,
     /// The other machine is removed, wiped and joined again, unless `keelson node remove` refuses.
     ReplaceOther,
 }
 
 impl Step {
-    pub fn all(chance: &mut impl Rng) -> [Step; 17] {
+    pub fn all(chance: &mut impl Rng) -> [Step; 21] {
         use Step::*;
         let backup = chance.random_range(0..12);
         [
@@ -51,6 +60,7 @@ impl Step {
             Move,
             MoveToDamage,
             MoveFromDamage,
+            MoveFromDamageAfterCut,
             PowerCut,
             FailOver,
             FailOverAndRestore(backup),
@@ -59,7 +69,10 @@ impl Step {
             OlderDisk,
             OlderDiskAndRestore(backup),
             LateDisk,
+            OlderDiskAfterMoves,
+            OlderServer,
             DeleteAndUndelete,
+            DeleteAndRestore,
             ReplaceOther,
         ]
     }
@@ -69,7 +82,7 @@ impl Step {
         match self {
             Step::Pair => pair(site),
             Step::Unpair => site.server.kubectl("annotate pvc db keelson.dev/standby-").map(drop),
-            Step::BackUp => site.back_up(),
+            Step::BackUp => site.back_up(""),
             Step::Restore(backup) => restore(site, backup),
             Step::Move => move_away(site, home),
             Step::MoveToDamage => damage_standby(site, 1 - home).and_then(|()| move_away(site, home)),
@@ -78,6 +91,7 @@ impl Step {
                 let row = site.replicate_row()?;
                 damage_primary(&site.workers[home].0, &row).and_then(|()| move_away(site, home))
             }
+            Step::MoveFromDamageAfterCut => damage_and_cut(site, home).and_then(|()| move_away(site, home)),
             Step::PowerCut => site.switch_off(home).and_then(|()| site.switch_on(home)),
             Step::FailOver => fail_over(site, home).and_then(|()| site.switch_on(home)),
             Step::FailOverAndRestore(backup) => {
@@ -89,6 +103,9 @@ impl Step {
             Step::OlderDisk => go_back_in_time(site, home, |_| Ok(())),
             Step::OlderDiskAndRestore(backup) => go_back_in_time(site, home, |site| restore(site, backup)),
             Step::LateDisk => start_without_volumes(site, home),
+            Step::OlderDiskAfterMoves => undo_moves(site, home),
+            Step::OlderServer => site.rewind_server(|site| fail_over(site, home)).and_then(|()| site.switch_on(home)),
+            Step::DeleteAndRestore => delete_and_restore(site),
             Step::ReplaceOther => replace(site, 1 - home),
             Step::DeleteAndUndelete => {
                 delete_claim(site)?;
@@ -119,6 +136,19 @@ fn damage_standby(site: &mut Site, standby: usize) -> Result<()> {
     let places = format!("grep -zaboH {row} {}/*/.standby/*/filesystem | tr '\\0:' '\\n '", images_of(machine));
     let overwrite = "printf ROW | dd of=$image seek=$offset bs=1 conv=notrunc,fsync status=none";
     machine.shell(&format!("{places} | while read image offset _; do {overwrite}; done")).map(drop)
+}
+
+fn damage_and_cut(site: &mut Site, home: usize) -> Result<()> {
+    pair(site)?;
+    let (row, machine) = (site.replicate_row()?, &site.workers[home].0);
+    let search =
+        format!("grep -qzF {row} {0}/*/.baselines/*/filesystem && sync -f {0}/*/.baselines", images_of(machine));
+    eventually("the primary has noted what the standby has", || machine.shell(&search))?;
+    damage_primary(machine, &row)?;
+    machine.shell(&format!("sync -f {}", images_of(machine)))?;
+    site.switch_off(home)?;
+    site.switch_on(home)?;
+    eventually("the pod runs again", || site.in_pod("true")).map(drop)
 }
 
 /// Leaves the old primary off.
@@ -164,6 +194,28 @@ fn go_back_in_time(site: &mut Site, home: usize, meanwhile: impl FnOnce(&mut Sit
     site.judge.lose_unless_on(&later, &site.workers[1 - home].0)?;
     meanwhile(site)?;
     site.switch_on(home)
+}
+
+fn undo_moves(site: &mut Site, home: usize) -> Result<()> {
+    let before = site.copy_disk(home)?;
+    move_away(site, home)?;
+    site.write_row()?;
+    move_away(site, 1 - home)?;
+    eventually("the pod runs again", || site.in_pod("true"))?;
+    site.switch_off(home)?;
+    site.workers[home].1.replace_by(&before)?;
+    site.switch_on(home)
+}
+
+fn delete_and_restore(site: &mut Site) -> Result<()> {
+    let name = volume(&site.server)?["metadata"]["name"].take();
+    let name = name.as_str().ok_or("the volume has no name")?;
+    site.server.kubectl(&format!("annotate pv {name} keelson.dev/keep-deleted-"))?;
+    site.back_up("--volumes")?;
+    site.write_row()?;
+    delete_claim(site)?;
+    site.server.kubectl(&format!("wait pv {name} --for=delete --timeout=120s"))?;
+    restore(site, site.backups - 1)
 }
 
 fn start_without_volumes(site: &mut Site, home: usize) -> Result<()> {
