@@ -1,10 +1,10 @@
 //! Sequences of what happens to the copies of one volume, with real processes on real disks.
 //!
-//! A pod takes marked rows between the [`steps`]. After each step an [`administrator`] does what the commands advise, and the [`judge`]
-//! compares what the pod and the disks have with what was acknowledged.
+//! A pod takes marked rows between the [`steps`]. After each step an [`administrator`] does what the commands advise, and what the pod
+//! and the disks have is compared with the [`ledger`] of acknowledged rows.
 
 mod administrator;
-mod judge;
+mod ledger;
 mod site;
 mod steps;
 
@@ -70,16 +70,16 @@ fn play(steps: &[Step]) -> Result<Vec<&'static str>> {
     Ok(choices)
 }
 
-/// Follows the advice until a pod runs, and has the judge check what that has found, and what the disks have.
+/// Follows the advice until a pod runs, and checks what that has found, and what the disks have.
 fn settle(site: &Site, choices: &mut Vec<&'static str>) -> Result<()> {
     let found = eventually("a pod runs", || {
         choices.extend(administrator::follow_advice(site)?.inspect(|choice| println!("     keelson volume {choice}")));
         site.in_pod("cat /data/rows")
     })?;
-    site.judge.check_start(&found)?;
+    site.ledger.check_start(&found)?;
     if site.has_standby()? {
         site.wait_for_standby()?;
     }
     // A search misses a copy that is being renamed.
-    eventually("each row is on a disk", || site.judge.check_disks(&site.rows_on_disks()?))
+    eventually("each row is on a disk", || site.ledger.check_disks(&site.rows_on_disks()?))
 }

@@ -6,7 +6,7 @@ use tempfile::{NamedTempFile, TempPath};
 use super::super::backups::{in_safe, keelson};
 use super::super::volume_moves::{create_stateful_set, volume};
 use super::super::{claim, create, get, images_of, in_pod, mount, new_disk, pod, prepare, start, warnings};
-use super::judge::{Judge, Rows, rows_on};
+use super::ledger::{Ledger, Rows, rows_on};
 use crate::harness::{Disk, FileSystem, Machine, Result, eventually, require};
 
 pub const NODES: [&str; 2] = ["left", "right"];
@@ -15,7 +15,7 @@ pub struct Site {
     pub server: Machine,
     server_disk: Disk,
     pub workers: [(Machine, Disk); 2],
-    pub judge: Judge,
+    pub ledger: Ledger,
     /// The number of the cluster's backups. The first one is from before the volume had a standby.
     pub backups: usize,
     wire: super::super::Site,
@@ -45,7 +45,7 @@ impl Site {
         pod["spec"]["containers"][0]["command"][2] = "trap exit TERM; touch /data/rows; sleep 1d & wait".into();
         create_stateful_set(&server, &pod)?;
         server.shell(&in_safe(&wire, "mkdir $SAFE"))?;
-        let mut site = Site { server, server_disk, workers, judge: Judge::default(), backups: 0, wire };
+        let mut site = Site { server, server_disk, workers, ledger: Ledger::default(), backups: 0, wire };
         site.write_row()?;
         site.back_up("").map(|()| site)
     }
@@ -75,9 +75,9 @@ impl Site {
     }
 
     pub fn write_row(&mut self) -> Result<String> {
-        let row = self.judge.next_row();
+        let row = self.ledger.next_row();
         eventually("the pod takes a row", || self.in_pod(&format!("echo {row} >>/data/rows; sync /data/rows")))?;
-        self.judge.acknowledge(&row);
+        self.ledger.acknowledge(&row);
         Ok(row)
     }
 

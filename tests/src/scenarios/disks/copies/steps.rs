@@ -166,7 +166,7 @@ fn roll_back(site: &mut Site, before: impl FnOnce(&mut Site) -> Result<()>) -> R
     let discarded = if site.has_standby()? { site.replicate_row()? } else { site.write_row()? };
     before(site)?;
     site.keelson(&format!("volume rollback db --to={name} --yes"))?;
-    site.judge.do_without(&discarded);
+    site.ledger.do_without(&discarded);
     Ok(())
 }
 
@@ -191,7 +191,7 @@ fn go_back_in_time(site: &mut Site, home: usize, meanwhile: impl FnOnce(&mut Sit
     let later = if site.has_standby()? { site.replicate_row()? } else { site.write_row()? };
     site.switch_off(home)?;
     site.workers[home].1.replace_by(&before)?;
-    site.judge.lose_unless_on(&later, &site.workers[1 - home].0)?;
+    site.ledger.lose_unless_on(&later, &site.workers[1 - home].0)?;
     meanwhile(site)?;
     site.switch_on(home)
 }
@@ -239,12 +239,12 @@ fn restart_after(site: &mut Site, node: usize, line: &str) -> Result<()> {
 }
 
 fn replace(site: &mut Site, node: usize) -> Result<()> {
-    if let Err(refusal) = site.keelson(&format!("node remove {}", NODES[node])) {
-        println!("     {refusal}");
+    if let Err(error) = site.keelson(&format!("node remove {}", NODES[node])) {
+        println!("     {error}");
         return site.server.kubectl(&format!("uncordon {}", NODES[node])).map(drop);
     }
     let machine = &site.workers[node].0;
     machine.keelson("down", &["--purge", "--yes"])?;
-    site.judge.forget_discarded();
+    site.ledger.forget_discarded();
     start(machine, &site.server.invitation("worker")?).map(drop)
 }

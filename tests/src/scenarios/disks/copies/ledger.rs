@@ -6,12 +6,12 @@ use crate::harness::{Machine, Result, require};
 use crate::scenarios::disks::images_of;
 
 /// Matches a row that is whole. Damage puts capitals into a row.
-const PATTERN: &str = "row-[0-9]*-of-the-judge";
+const PATTERN: &str = "row-[0-9]*-of-the-ledger";
 
 pub type Rows = BTreeSet<String>;
 
 #[derive(Default)]
-pub struct Judge {
+pub struct Ledger {
     count: usize,
     /// The acknowledged rows that some disk must have.
     kept: Rows,
@@ -28,10 +28,10 @@ pub fn rows_on(machine: &Machine) -> Result<Rows> {
     Ok(found.lines().map(str::to_owned).collect())
 }
 
-impl Judge {
+impl Ledger {
     pub fn next_row(&mut self) -> String {
         self.count += 1;
-        format!("row-{}-of-the-judge", self.count)
+        format!("row-{}-of-the-ledger", self.count)
     }
 
     pub fn acknowledge(&mut self, row: &str) {
