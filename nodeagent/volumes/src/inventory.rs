@@ -9,6 +9,7 @@ use keelson_volume::outdated::{Held, Provenance, Role};
 use keelson_volume::retired::{Fate, Kind, Retired};
 
 use crate::image_files;
+use crate::moves::{Departure, Transit};
 use crate::record;
 use crate::retired::{Entry, new_copy, owner};
 use crate::sized::periods::provenance_of;
@@ -64,7 +65,7 @@ impl Images {
         area.retire_as(&path, retired).map(drop)
     }
 
-    /// Lists the whole copies that may be the newest of their volume.
+    /// Lists the whole copies that may be the newest of their volume, and the notes of where volumes have gone.
     pub fn held(&self) -> io::Result<Vec<Held>> {
         let (mut held, mut others) = (Vec::new(), Vec::new());
         // Copies are renamed from a standby's place to a volume's, and then retired, so none is missed in this order.
@@ -97,6 +98,14 @@ impl Images {
         for (provenance, role, Retired { id, volume, owner, shape, fate, .. }) in others {
             let (id, is_released) = (Some(id), fate == Fate::Released);
             held.extend(provenance.map(|provenance| Held { id, volume, owner, role, provenance, shape, is_released }));
+        }
+        for transit in Transit::all(&self.pool)? {
+            held.extend(transit.departures()?.into_iter().map(|(volume, uid, Departure { generation, .. })| Held {
+                volume,
+                role: Role::Departed(uid),
+                provenance: Provenance { generation, lineage: None },
+                ..Held::default()
+            }));
         }
         Ok(held)
     }

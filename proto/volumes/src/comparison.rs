@@ -65,9 +65,16 @@ impl Held {
         match self.role {
             _ if self.volume != volume.name => false,
             Role::Primary => node == volume.node,
-            Role::Standby => node == volume.node || volume.standby() == Some(node),
-            Role::Retired => false,
+            Role::Standby if node == volume.node => volume.explains_standby_at_home(self.provenance.generation),
+            Role::Standby => volume.standby() == Some(node),
+            Role::Retired | Role::Departed(_) => false,
         }
+    }
+
+    /// Returns true if this is a note that the volume has gone to another node, where the controller is about to point it.
+    fn is_departure_of(&self, volume: &Volume) -> bool {
+        let is_same = matches!(&self.role, Role::Departed(uid) if *uid == volume.uid);
+        is_same && self.volume == volume.name && self.provenance.generation > volume.generation()
     }
 
     /// Returns the provenance with which this copy competes for the volume's place, if it does.
@@ -75,6 +82,9 @@ impl Held {
     /// A claim may have been created again with another volume since the backup, as by a recovery or a restore of its data. That
     /// volume's creation counts as a generation, since those are times too.
     fn as_rival_of(&self, volume: &Volume, claim: Option<&Owner>, known: &BTreeSet<String>) -> Option<Provenance> {
+        if matches!(self.role, Role::Departed(_)) {
+            return None;
+        }
         if self.volume == volume.name {
             // A copy that the volume has superseded counts again once the volume has lost its writes.
             let lost = volume.remembered().filter(|_| volume.has_lost_writes()).zip(self.provenance.lineage.as_ref());
@@ -132,7 +142,9 @@ pub fn survey(volume: &Volume, claim: Option<&Owner>, responses: &Responses) -> 
     }
     let at_home = responses.copies.get(&volume.node);
     let own = at_home.into_iter().flatten().find(|held| held.volume == volume.name && held.role == Role::Primary);
-    if at_home.is_none() || (own.is_none() && volume.has_switched_since_survey()) {
+    // The copy to which the volume is on its way is no rival. A person who was told to recover it would delete the claim for nothing.
+    let has_left = at_home.into_iter().flatten().any(|held| held.is_departure_of(volume));
+    if at_home.is_none() || (own.is_none() && (has_left || volume.has_switched_since_survey())) {
         let is_complete = before.is_complete || responses.given_up.contains(&volume.node);
         return Some(Survey { is_complete, is_lost, ..before });
     }
@@ -272,11 +284,33 @@ mod tests {
             (Role::Primary, newest, None),
         ] {
             assert_eq!(
-                after(&switched, &responses([("b", role, copy(0, &standby))])).hold(),
+                after(&switched, &responses([("b", role.clone(), copy(0, &standby))])).hold(),
                 hold,
                 "{role:?} {standby:?}"
             );
         }
+    }
+
+    #[test]
+    fn a_volume_follows_its_move_before_it_is_compared() {
+        let volume = Volume { uid: "u".into(), ..restored() };
+        let moved = ("b", Role::Primary, copy(7, &Lineage::new(1).branch(2)));
+        let with_note = |uid: &str| {
+            let note = Provenance { generation: 7, lineage: None };
+            responses([("a", Role::Departed(uid.into()), note), moved.clone()])
+        };
+        let waiting = after(&volume, &with_note("u"));
+        assert_eq!(waiting.hold(), Some(State::Unconfirmed));
+        assert_eq!(after(&waiting.switched("b", Arrival { generation: 7, at: 0 }), &with_note("u")).hold(), None);
+        assert_eq!(after(&volume, &with_note("another")).newer_copy().map(|newer| newer.node.as_str()), Some("b"));
+    }
+
+    #[test]
+    fn a_later_standby_on_the_volumes_own_node_competes() {
+        let lineage = Lineage::new(1).branch(2);
+        let said =
+            responses([("a", Role::Standby, copy(7, &lineage.next_step())), ("b", Role::Primary, copy(7, &lineage))]);
+        assert_eq!(after(&restored(), &said).newer_copy().map(|newer| newer.node.as_str()), Some("a"));
     }
 
     #[test]

@@ -47,7 +47,7 @@ pub struct Provenance {
     pub lineage: Option<Lineage>,
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Role {
     /// The copy lies where pods would get it.
@@ -55,6 +55,8 @@ pub enum Role {
     Primary,
     Standby,
     Retired,
+    /// The node has no data, but a note that the PersistentVolume with this UID has left it, and for which generation.
+    Departed(String),
 }
 
 /// A whole copy that a node has.

@@ -222,6 +222,12 @@ impl Volume {
         !survey.is_complete || (self.has_older_disk() && !survey.is_lost) || self.has_switched_since_survey()
     }
 
+    /// Returns true if a switch accounts for a standby copy of this generation on the volume's own node: the node has yet to
+    /// activate it, or is handing over. Any other is from a time that these objects have forgotten.
+    pub fn explains_standby_at_home(&self, generation: u64) -> bool {
+        generation <= self.generation() || self.moves.current.is_some() || self.moves.left_for().is_some()
+    }
+
     /// Returns true if the standby may have writes that the primary has lost.
     pub fn depends_on_standby(&self) -> bool {
         let is_in_doubt = |state| matches!(state, State::Lost | State::Behind | State::Outdated);

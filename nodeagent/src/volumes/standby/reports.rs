@@ -166,9 +166,10 @@ async fn sweep(
 
 async fn retire(context: &Context, name: &str) -> Result<(), BoxError> {
     let volume = state_of(&fetch(&context.client, name).await?.unwrap_or_default());
-    let has_image = on_disk(context, name, |copies, name| copies.0.has_volume(name)).await?;
-    // A primary without its image is handing over, or has yet to activate this very copy.
-    if volume.standby() == Some(&context.node.name) || (volume.node == context.node.name && !has_image) {
+    let Holding { record, image_generation, .. } = on_disk(context, name, |copies, name| copies.holding(name)).await?;
+    let is_switching =
+        image_generation.is_none() && record.is_none_or(|record| volume.explains_standby_at_home(record.generation));
+    if volume.standby() == Some(&context.node.name) || (volume.node == context.node.name && is_switching) {
         return Ok(());
     }
     context.provision.standbys.incoming.lock().remove(name).unwrap_or_default().over.cancel();

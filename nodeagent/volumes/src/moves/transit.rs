@@ -97,18 +97,24 @@ impl Transit {
         Durable.create_directory(&self.path(&format!("left@{name}@{generation}@{uid}@{to}")), 0o700)
     }
 
+    /// Lists the recorded departures, each with the name and the UID of its PersistentVolume.
+    pub(crate) fn departures(&self) -> io::Result<Vec<(String, String, Departure)>> {
+        let parse = |entry: &String| match entry.split('@').collect::<Vec<_>>()[..] {
+            ["left" | "gone", volume, generation, uid, to] => {
+                Some((volume.into(), uid.into(), Departure { generation: generation.parse().ok()?, to: to.into() }))
+            }
+            _ => None,
+        };
+        Ok(self.names()?.iter().filter_map(parse).collect())
+    }
+
     /// Returns where the PersistentVolume with this UID has gone since it had the generation `known`, unless it has a directory here.
     pub fn departure(&self, name: &str, uid: &str, known: u64) -> io::Result<Option<Departure>> {
         if self.folder.join(name).try_exists()? {
             return Ok(None);
         }
-        let parse = |entry: &String| match entry.split('@').collect::<Vec<_>>()[..] {
-            ["left" | "gone", volume, generation, owner, to] if (volume, owner) == (name, uid) => {
-                Some(Departure { generation: generation.parse().ok()?, to: to.to_owned() })
-            }
-            _ => None,
-        };
-        let found = self.names()?.iter().filter_map(parse).max().filter(|departure| departure.generation > known);
+        let own = self.departures()?.into_iter().filter(|(volume, owner, _)| volume == name && owner == uid);
+        let found = own.map(|(.., departure)| departure).max().filter(|departure| departure.generation > known);
         // Sync the rename again: an agent may have died between the rename and its sync, and a power cut would then bring the old
         // copy back.
         if found.is_some() {

@@ -462,7 +462,7 @@ fn a_node_names_its_copies_and_retires_a_leftover_only_by_its_id() -> io::Result
     let (a, b) = synced_pair();
     let of_v = |node: &Node| node.images.held().unwrap().into_iter().find(|held| held.volume == "v").unwrap();
     let (primary, standby) = (of_v(&a), of_v(&b));
-    assert_eq!((primary.role, standby.role), (outdated::Role::Primary, outdated::Role::Standby));
+    assert_eq!([&primary.role, &standby.role], [&outdated::Role::Primary, &outdated::Role::Standby]);
     assert_eq!(primary.provenance, standby.provenance);
     Copies(&b.images).retire("v", None)?;
     assert_eq!(Held { id: None, shape: None, ..of_v(&b) }, Held { role: outdated::Role::Retired, ..standby });

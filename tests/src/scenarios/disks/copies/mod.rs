@@ -39,6 +39,13 @@ pub fn outlast_lost_successors() -> Result<()> {
     Ok(())
 }
 
+/// The restored volume follows its move by itself. Then the newest copy is a standby, on the node that the backup has as the primary.
+pub fn outlast_a_restore_from_before_a_move() -> Result<()> {
+    let steps = [Step::Move, Step::Restore(0), Step::Pair, Step::ReplaceOther, Step::OlderDiskAndRestore(0)];
+    assert_eq!(play(&steps)?, ["recover"]);
+    Ok(())
+}
+
 /// `PLAY` has the steps of a failed sequence, as that prints them, and takes the place of the seeds.
 pub fn seeded() -> Result<()> {
     if let Ok(steps) = std::env::var("PLAY") {
