@@ -15,6 +15,7 @@ use keelson_objects::storage::sized;
 use keelson_volume::Volume;
 use keelson_volume::comparison::{self, Responses};
 use keelson_volume::image::{Action, OPERATION, Operation};
+use keelson_volume::moves::ARRIVAL;
 use keelson_volume::outdated::{AGENT_PATH, Held, KEEP_PATH, Newer, SURVEY, Survey};
 use keelson_volume::retired::Owner;
 use serde::Deserialize as _;
@@ -222,6 +223,9 @@ fn findings(object: &Value, volume: &Volume, responses: &Responses) -> Value {
     let mut annotations = json!({});
     if let Some(survey) = comparison::survey(volume, owner_of(object).as_ref(), responses) {
         annotations[SURVEY] = json!(survey).to_string().into();
+        if let Some(arrival) = comparison::forgotten_arrival(volume, &survey, responses) {
+            annotations[ARRIVAL] = json!(arrival).to_string().into();
+        }
     }
     if let Some(shape) = comparison::converted(volume, responses).filter(|_| !sized::is_image(object)) {
         let action = Action::Convert { class: sized::CLASS.to_owned(), capacity: shape.capacity };

@@ -25,6 +25,12 @@ pub struct Responses {
     pub given_up: BTreeSet<String>,
 }
 
+impl Responses {
+    fn own_copy(&self, volume: &Volume) -> Option<&Held> {
+        self.copies.get(&volume.node)?.iter().find(|held| held.volume == volume.name && held.role == Role::Primary)
+    }
+}
+
 /// Returns what is to be remembered of a primary that has this copy, or none. The volume must have been read before the copy.
 pub fn remember(volume: &Volume, own: Option<&Provenance>) -> Option<Remembered> {
     let (generation, earlier) = (volume.generation(), volume.remembered());
@@ -123,6 +129,17 @@ pub fn converted(volume: &Volume, responses: &Responses) -> Option<Shape> {
     own.shape.filter(|_| volume.may_begin(Activity::Convert).is_ok())
 }
 
+/// Returns the arrival by which a volume gets the generation that its own copy has, if its objects have forgotten that. Otherwise a
+/// copy that this one has superseded would pass for a later one. `survey` is what has been concluded from these responses.
+pub fn forgotten_arrival(volume: &Volume, survey: &Survey, responses: &Responses) -> Option<Arrival> {
+    let generation = responses.own_copy(volume)?.provenance.generation;
+    let is_settled = survey.is_complete && survey.newer.is_none() && !volume.has_older_disk();
+    let is_switching = volume.failover.is_some() || volume.moves.current.is_some();
+    // Generations count microseconds.
+    let at = (generation / 1_000_000).cast_signed();
+    (is_settled && !is_switching && generation > volume.generation()).then_some(Arrival { generation, at })
+}
+
 fn is_in_doubt(volume: &Volume) -> bool {
     volume.awaits_nodes() || volume.has_lost_writes() || volume.newer_copy().is_some()
 }
@@ -140,8 +157,7 @@ pub fn survey(volume: &Volume, claim: Option<&Owner>, responses: &Responses) -> 
     if is_lost && !before.is_lost {
         before = Survey { heard: BTreeSet::new(), is_complete: false, ..before };
     }
-    let at_home = responses.copies.get(&volume.node);
-    let own = at_home.into_iter().flatten().find(|held| held.volume == volume.name && held.role == Role::Primary);
+    let (at_home, own) = (responses.copies.get(&volume.node), responses.own_copy(volume));
     // The copy to which the volume is on its way is no rival. A person who was told to recover it would delete the claim for nothing.
     let has_left = at_home.into_iter().flatten().any(|held| held.is_departure_of(volume));
     if at_home.is_none() || (own.is_none() && (has_left || volume.has_switched_since_survey())) {
@@ -311,6 +327,20 @@ mod tests {
         let said =
             responses([("a", Role::Standby, copy(7, &lineage.next_step())), ("b", Role::Primary, copy(7, &lineage))]);
         assert_eq!(after(&restored(), &said).newer_copy().map(|newer| newer.node.as_str()), Some("a"));
+    }
+
+    #[test]
+    fn a_volume_gets_its_disks_generation_unless_a_copy_is_newer() {
+        let (old, new) = (Lineage::new(1), Lineage::new(1).branch(2));
+        for (own, other, expected) in [
+            (copy(9, &new), copy(7, &old), Some(9)),
+            (copy(7, &old), copy(9, &new), None),
+            (copy(0, &new), copy(0, &old), None),
+        ] {
+            let said = responses([("a", Role::Primary, own), ("b", Role::Primary, other)]);
+            let arrival = survey(&restored(), None, &said).and_then(|it| forgotten_arrival(&restored(), &it, &said));
+            assert_eq!(arrival.map(|arrival| arrival.generation), expected, "{:?}", said.copies);
+        }
     }
 
     #[test]

@@ -107,7 +107,11 @@ fn outdated(inquiry: &Inquiry, claim: &Claim) -> Option<Problem> {
     let volume = keelson_volume::Volume::of_value(&inquiry.get(VOLUMES, "", name).found()?);
     match volume.newer_copy() {
         Some(newer) => {
-            let cause = if newer.is_other_volume { LaterVolume } else { NewerCopy };
+            let cause = match volume.remembered() {
+                _ if newer.is_other_volume => LaterVolume,
+                Some(remembered) if remembered.is_missing => OnlyCopy,
+                _ => NewerCopy,
+            };
             Some(cause(newer.node.clone(), newer.id.clone().unwrap_or("ID".into())).of(claim))
         }
         None if volume.is_outdated() && !volume.awaits_nodes() => Some(VolumeOutdated(volume.node).of(claim)),
@@ -130,6 +134,10 @@ fn failover(inquiry: &Inquiry, claim: &Claim) -> Option<Problem> {
     }
     if volume.is_unconfirmed() {
         return Some(StandbyUnconfirmed(summary.node?).of(claim));
+    }
+    // The standby lacks the writes of that copy too, so a failover is not the first choice.
+    if volume.newer_copy().is_some() {
+        return None;
     }
     let is_down = |node: Node| !node.is_ready() || node.annotation(FENCE).is_some();
     let is_needed = volume.fault().is_some() || inquiry.find("", &volume.node).is_some_and(is_down);

@@ -54,6 +54,9 @@ causes! {
     LaterVolume(node: String, id: String) as VolumeOutdated:
         "{this} has had another volume since the backup, which {node} has. That may have newer data, or may have begun empty. No new pod gets the claim",
         ("{}", choose(this, id));
+    OnlyCopy(node: String, id: String) as VolumeOutdated:
+        "the data of {this} is missing on its own node. {node} has a copy, which may lack the last writes. No new pod gets the claim",
+        ("mount the volume's disk, if that still exists. Otherwise, {}; until then the copy stays", recover(id));
     VolumeOutdated(node: String):
         "{this} has lost writes, because the disk of {node} has gone back in time, or another disk is in its place. No new pod gets it",
         ("mount the right disk, restore a backup, or go on with the older data: {}", accept(this));
@@ -100,8 +103,11 @@ causes! {
 }
 
 fn choose(claim: &Ref, id: &str) -> String {
-    let recover = format!("stop the pods, delete the claim, and type: keelson volume recover {id}");
-    format!("to go on with that copy, {recover}; to go on with the older data: {}. Both copies stay", accept(claim))
+    format!("{}; to go on with the older data: {}. Both copies stay", recover(id), accept(claim))
+}
+
+fn recover(id: &str) -> String {
+    format!("to go on with that copy, stop the pods, delete the claim, and type: keelson volume recover {id}")
 }
 
 fn accept(claim: &Ref) -> String {

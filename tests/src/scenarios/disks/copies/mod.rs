@@ -8,11 +8,13 @@ mod ledger;
 mod site;
 mod steps;
 
+use keelson_volume::Volume;
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 
-use crate::harness::{Result, catching, eventually};
+use super::volume_moves::volume;
+use crate::harness::{Result, catching, eventually, require};
 use crate::scenarios::machines;
 use site::Site;
 use steps::Step;
@@ -39,9 +41,12 @@ pub fn outlast_lost_successors() -> Result<()> {
     Ok(())
 }
 
-/// The restored volume follows its move by itself. Then the newest copy is a standby, on the node that the backup has as the primary.
+/// The restored volume is first back on its old node, and gets a standby where it has left an image. It then follows a move by itself.
+/// At last its newest copy is a standby, on the node that the backup has as the primary.
 pub fn outlast_a_restore_from_before_a_move() -> Result<()> {
-    let steps = [Step::Move, Step::Restore(0), Step::Pair, Step::ReplaceOther, Step::OlderDiskAndRestore(0)];
+    use Step::*;
+    let steps =
+        [MoveToDamage, FailOverAndRestore(0), Pair, Move, Restore(0), Pair, ReplaceOther, OlderDiskAndRestore(0)];
     assert_eq!(play(&steps)?, ["recover"]);
     Ok(())
 }
@@ -81,6 +86,9 @@ fn play(steps: &[Step]) -> Result<Vec<&'static str>> {
 fn settle(site: &Site, choices: &mut Vec<&'static str>) -> Result<()> {
     let found = eventually("a pod runs", || {
         choices.extend(administrator::follow_advice(site)?.inspect(|choice| println!("     keelson volume {choice}")));
+        // A pod that was running goes on while its volume waits.
+        let hold = Volume::of_value(&volume(&site.server)?).hold();
+        require(hold.is_none(), format!("the volume is {hold:?}"))?;
         site.in_pod("cat /data/rows")
     })?;
     site.ledger.check_start(&found)?;

@@ -223,9 +223,10 @@ fn start_without_volumes(site: &mut Site, home: usize) -> Result<()> {
     eventually("the volume is missed", || {
         assert!(site.in_pod("true").is_err(), "a pod has started without the volume's disk");
         let said = site.why();
-        require(said.contains("directory is missing") || said.contains("or the disk of"), said)
+        require(said.contains(" is missing") || said.contains("or the disk of"), said)
     })?;
-    restart_after(site, home, "mv volumes $(mktemp -d early.XXX) && mv volumes.late volumes")
+    restart_after(site, home, "mv volumes $(mktemp -d early.XXX) && mv volumes.late volumes")?;
+    eventually("the pod runs again", || site.in_pod("true")).map(drop)
 }
 
 /// Cuts a machine's power, and runs a line of shell in the directory of its agent before it starts again.
