@@ -69,6 +69,19 @@ find_rust() {
     printf '%s\n%s\n' "$(minimum_rust)" "$version" | sort -CV || die "Rust $version is too old: this needs $(minimum_rust) or newer ('rustup update')"
 }
 
+# Finds Node.js with npm, which only the tests need, or installs them from conda-forge. Debian's are too old.
+find_node() {
+    local minimum prefix=${CARGO_TARGET_DIR:-$here/target}/tools/node
+    minimum=$(sed -n 's/.*"node": ">=\([0-9]*\)".*/\1/p' "$here/tests/ui/package.json")
+    prefix=$(realpath -m "$prefix-$minimum")
+    export PATH="$prefix/bin:$PATH"
+    command -v npm >/dev/null && [ "$(node --print 'parseInt(process.versions.node)')" -ge "$minimum" ] && return
+    command -v micromamba >/dev/null || die "install Node.js $minimum or newer from https://nodejs.org and type the command again"
+    say "Installing Node.js $minimum (from conda-forge, into $prefix)"
+    micromamba create --yes --quiet --root-prefix "$prefix-packages" --prefix "$prefix" --override-channels --channel conda-forge "nodejs=$minimum"
+    hash -r
+}
+
 # What a cluster runs, as cargo is told to build it.
 readonly components=(--bin={apiserver,raftstore,controllers,scheduler,nodeagent,nodeproxy,gateway,cni-bridge,keelson})
 

@@ -37,7 +37,7 @@ pub enum Bug {
     LostVote,
     /// sled's writes stay in the page cache until a checkpoint.
     UnsyncedState,
-    /// What a leader sends goes to openraft without the guards of [`crate::raft`]'s `guards`.
+    /// A leader's commit index goes to openraft whichever term it is of.
     UnguardedRaft,
 }
 

@@ -1,19 +1,13 @@
 // Tests of the page's modules that have neither requests nor elements.
 
 import assert from "node:assert/strict";
-import { readFileSync } from "node:fs";
 import { test } from "node:test";
-
-// Node 20 lacks this, and takes a file that ends in .js for no module.
-Map.groupBy ??= (items, key) => items.reduce((all, it) => all.set(key(it), [...(all.get(key(it)) ?? []), it]), new Map());
-const load = (name) => {
-  const source = readFileSync(new URL(`../../deploy/cli/src/ui/page/${name}.js`, import.meta.url));
-  return import(`data:text/javascript;base64,${source.toString("base64")}`);
-};
-const [{ clusterOf, idOf, itemOf, unreachedServer }, { BOX, layout }, { linesOf }, { matching, sorted }, { summaryOf }] = await Promise.all(
-  ["model", "layout", "yaml", "rows", "summary"].map(load),
-);
-const { activityOf, backupOf, scheduleOf, standbyOf, tunnelOf, verificationOf } = await load("safety");
+import { BOX, layout } from "../../deploy/cli/src/ui/page/layout.js";
+import { clusterOf, idOf, itemOf, unreachedServer } from "../../deploy/cli/src/ui/page/model.js";
+import { matching, sorted } from "../../deploy/cli/src/ui/page/rows.js";
+import { activityOf, backupOf, scheduleOf, standbyOf, tunnelOf, verificationOf } from "../../deploy/cli/src/ui/page/safety.js";
+import { summaryOf } from "../../deploy/cli/src/ui/page/summary.js";
+import { linesOf } from "../../deploy/cli/src/ui/page/yaml.js";
 
 const time = (seconds) => new Date(seconds * 1000).toISOString();
 const web = { kind: "Deployment", namespace: "shop", name: "web" };

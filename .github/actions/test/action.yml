@@ -15,6 +15,9 @@ runs:
         version=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
         rustup toolchain install "$version" --profile minimal --component clippy,rustfmt
         rustup default "$version"
+    - uses: actions/setup-node@v4
+      with:
+        node-version-file: tests/ui/package.json
     # A runner has 14 GB free for certain, and the build takes more with the tests' files.
     - name: Make room
       shell: bash

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use rand::Rng;
+use rand::RngExt;
 
 /// Upstream's default.
 pub const FIRST: i64 = 30_000;
@@ -28,7 +28,7 @@ impl PortRange {
     }
 
     /// The lower part is for choosing by hand, and is drawn from last (KEP-3668).
-    pub fn draw(self, random: &mut impl Rng, is_taken: impl Fn(i64) -> bool) -> Option<i64> {
+    pub fn draw(self, random: &mut impl RngExt, is_taken: impl Fn(i64) -> bool) -> Option<i64> {
         let size = self.last - self.first + 1;
         let dynamic = self.first + if size <= 16 { 0 } else { (size / 32).clamp(16, 128) };
         [dynamic..self.last + 1, self.first..dynamic].into_iter().filter(|part| !part.is_empty()).find_map(|part| {

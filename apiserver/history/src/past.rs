@@ -244,7 +244,7 @@ impl Past {
         name.name = target.name.to_owned();
         let key = self.history.names.key(&name)?;
         let is_converted = stored.converter().is_some();
-        let early_selection = Some(selection.clone()).filter(|_| !is_converted);
+        let early_selection = (!is_converted).then(|| selection.clone());
         let Listed { mut entries, forgotten, continue_token } =
             self.entries(stored.clone(), key, window, early_selection, Extent::of(verb, options)?).await?;
         if is_converted {

@@ -76,7 +76,7 @@ struct Recorder<'a> {
 }
 
 impl Recorder<'_> {
-    async fn run(mut self) -> Result<std::convert::Infallible, BoxError> {
+    async fn run(mut self) -> Result<!, BoxError> {
         let (history, tap) = (self.history, self.cluster.cache().tap());
         self.resume().await?;
         let longest_sleep = MAX_SLEEP.min(Duration::from_micros(history.archive.bounds.age as u64 / 7).max(LINGER));

@@ -308,7 +308,7 @@ impl Cluster {
         let ca = CertificateDer::from_pem_file(self.directory.path().join("ca.crt")).expect("the CA");
         let mut roots = rustls::RootCertStore::empty();
         roots.add(ca).expect("a CA");
-        Arc::new(rustls::ClientConfig::builder().with_root_certificates(roots).with_no_client_auth())
+        Arc::new(keelson_tls::client().with_root_certificates(roots).with_no_client_auth())
     }
 
     /// The gRPC port with the identity of `file` (admin, kcm).

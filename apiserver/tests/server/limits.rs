@@ -286,7 +286,7 @@ async fn a_tenants_grpc_messages_take_bounded_memory_before_they_are_authorized(
     // Each announces 6 MB, brings 5 MB and then stalls.
     let part = Bytes::from([&[0, 0, 0x5b, 0x8d, 0x80], &vec![0; 5_000_000][..]].concat());
     for _ in 0..20 {
-        let (sender, frames) = futures::channel::mpsc::unbounded::<Result<_, std::convert::Infallible>>();
+        let (sender, frames) = futures::channel::mpsc::unbounded::<Result<_, !>>();
         sender.unbounded_send(Ok(hyper::body::Frame::data(part.clone()))).expect("room");
         unfinished.push(sender);
         let request = http::Request::post("/keelson.api.v1.Api/Call").header("content-type", "application/grpc");

@@ -1,6 +1,6 @@
 //! A server of the test's own, beside the API server: HTTPS with a certificate of the cluster's CA for 127.0.0.1.
 
-use std::{convert::Infallible, net::SocketAddr, sync::Arc};
+use std::{net::SocketAddr, sync::Arc};
 
 use http::{Request, Response, request::Parts};
 use http_body_util::{BodyExt, Full};
@@ -44,7 +44,7 @@ pub async fn listen(
                         let (parts, body) = request.into_parts();
                         let body = body.collect().await.map(|body| body.to_bytes()).unwrap_or_default();
                         match reply(&parts, serde_json::from_slice(&body).unwrap_or_default()) {
-                            Some(response) => Ok::<_, Infallible>(response.map(|text| Full::new(Bytes::from(text)))),
+                            Some(response) => Ok::<_, !>(response.map(|text| Full::new(Bytes::from(text)))),
                             None => std::future::pending().await,
                         }
                     }

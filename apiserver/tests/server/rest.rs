@@ -153,7 +153,7 @@ async fn no_write_is_lost_that_sets_a_value_back() {
         one.json(Method::POST, MAPS, map(name, "0")).await;
     }
     let noise = tokio::spawn(async move {
-        for round in 0.. {
+        for round in 0..u64::MAX {
             busy.json(Method::PATCH, &format!("{MAPS}/y"), map("y", &round.to_string())).await;
         }
     });

@@ -1,6 +1,6 @@
 //! The host's side: the bridge itself.
 
-use rand::RngCore;
+use rand::Rng;
 
 use super::netlink_error;
 use crate::netlink::{Link, Netlink};

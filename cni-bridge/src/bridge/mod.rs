@@ -5,7 +5,7 @@ mod check;
 mod host;
 mod ipam;
 
-use rand::RngCore;
+use rand::Rng;
 
 use crate::netlink::{Failure, Link, Netlink, PortOptions, VethPair};
 use crate::netns::NetworkNamespace;

@@ -49,7 +49,7 @@ fn request(index: u32, address: IpNet) -> AddressMessage {
         IpNet::V6(_) => {
             message.header.family = AddressFamily::Inet6;
             // IPAM vouches that the address is ours alone; waiting for duplicate detection would cost a second.
-            message.header.flags = AddressHeaderFlags::Nodad;
+            message.header.flags = AddressHeaderFlags::NoDad;
         }
     }
     message

@@ -32,7 +32,7 @@ impl Netlink {
         }
         let mut metrics = Vec::new();
         metrics.extend(route.mtu.map(RouteMetric::Mtu));
-        metrics.extend(route.advmss.map(RouteMetric::Advmss));
+        metrics.extend(route.advmss.map(RouteMetric::AdvMss));
         if !metrics.is_empty() {
             message.attributes.push(RouteAttribute::Metrics(metrics));
         }

@@ -2,9 +2,10 @@
 
 use std::io;
 
-use netlink_packet_core::{NLM_F_ACK, NLM_F_DUMP, NLM_F_REQUEST, NetlinkHeader, NetlinkMessage, NetlinkPayload};
+use netlink_packet_core::{
+    Emitable as _, NLM_F_ACK, NLM_F_DUMP, NLM_F_REQUEST, NetlinkHeader, NetlinkMessage, NetlinkPayload,
+};
 use netlink_packet_route::RouteNetlinkMessage;
-use netlink_sys::protocols::NETLINK_ROUTE;
 use netlink_sys::{Socket, SocketAddr};
 
 /// The kernel's response to a request that it refused, or a broken socket.
@@ -34,11 +35,11 @@ pub struct Netlink {
 
 impl Netlink {
     pub fn open() -> Result<Self, Failure> {
-        let mut socket = Socket::new(NETLINK_ROUTE)?;
+        let socket = Socket::new(libc::NETLINK_ROUTE)?;
         socket.bind_auto()?;
         socket.connect(&SocketAddr::new(0, 0))?;
         // Requests take effect as the index says or fail: no silent ignoring of filters in dumps.
-        let _ = socket.set_netlink_get_strict_chk(true);
+        let _ = socket.set_netlink_strict_chk(true);
         Ok(Netlink { socket, sequence: 0 })
     }
 
@@ -61,10 +62,9 @@ impl Netlink {
         let mut header = NetlinkHeader::default();
         header.flags = flags;
         header.sequence_number = self.sequence;
-        let mut packet = NetlinkMessage::new(header, NetlinkPayload::from(message));
-        packet.finalize();
-        let mut buffer = vec![0; packet.buffer_len()];
-        packet.serialize(&mut buffer);
+        let mut buffer = Vec::new();
+        let packet = NetlinkMessage::new(header, NetlinkPayload::from(message));
+        packet.emit(&mut buffer).map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
         self.socket.send(&buffer, 0)?;
         self.responses()
     }
@@ -87,7 +87,7 @@ impl Netlink {
                 }
                 match message.payload {
                     NetlinkPayload::Done(_) => return Ok(responses),
-                    NetlinkPayload::Error(error) if error.code.is_none() => return Ok(responses),
+                    NetlinkPayload::Error(error) if error.is_ack() => return Ok(responses),
                     NetlinkPayload::Error(error) => return Err(Failure(error.to_io())),
                     NetlinkPayload::InnerMessage(response) => responses.push(response),
                     _ => {}

@@ -2,7 +2,6 @@
 //!
 //! Every local user and every web page can reach the port, so whatever uses those rights must show the [`Listener::token`].
 
-use std::convert::Infallible;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
@@ -70,7 +69,7 @@ trait Io: AsyncRead + AsyncWrite + Unpin {}
 impl<Stream: AsyncRead + AsyncWrite + Unpin> Io for Stream {}
 
 async fn connection(stream: Box<dyn Io>, respond: &impl AsyncFn(Request<Incoming>) -> Response) {
-    let service = hyper::service::service_fn(|request| async { Ok::<_, Infallible>(respond(request).await) });
+    let service = hyper::service::service_fn(|request| async { Ok::<_, !>(respond(request).await) });
     let mut builder = hyper::server::conn::http1::Builder::new();
     builder.timer(TokioTimer::new()).header_read_timeout(TIMEOUT);
     // A client that leaves in the middle of a response is no error of ours.

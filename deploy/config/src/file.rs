@@ -303,7 +303,7 @@ fn line_of(source: &str, key: &str, below: Option<usize>) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     use super::*;
 

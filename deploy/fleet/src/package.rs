@@ -196,7 +196,7 @@ fn visit_tar(source: &mut dyn Read, visit: &mut Visit<'_>) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     use super::*;
 

@@ -171,7 +171,7 @@ impl Containerd {
     /// Writes a blob from memory.
     pub async fn write_blob(&self, blob: Blob<'_>, data: Vec<u8>, lease: &Lease) -> Result<(), Error> {
         self.discard_if_damaged(blob.digest).await?;
-        let stream = futures::stream::iter([Ok::<_, std::convert::Infallible>(Bytes::from(data))]);
+        let stream = futures::stream::iter([Ok::<_, !>(Bytes::from(data))]);
         self.write_blob_stream(blob, stream, lease).await.map_err(|error| match error {
             WriteError::Store(error) => error,
             WriteError::Source(never) => match never {},

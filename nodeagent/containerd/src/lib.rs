@@ -12,7 +12,7 @@ mod kept_shims;
 
 pub use connection::*;
 pub use error::Error;
-use rand::RngCore;
+use rand::Rng;
 
 /// Work on files that a pod or an image controls.
 pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T, Error> + Send + 'static) -> Result<T, Error> {

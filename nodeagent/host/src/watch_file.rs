@@ -3,7 +3,6 @@
 //! All watches share one inotify instance: the kernel gives a user 128 of them, and root's are for the whole machine.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::ffi::OsString;
 use std::io;
 use std::os::fd::AsFd;
@@ -98,7 +97,7 @@ impl Drop for DirectoryWatch {
     }
 }
 
-async fn dispatch(inotify: &Inotify) -> io::Result<Infallible> {
+async fn dispatch(inotify: &Inotify) -> io::Result<!> {
     // SAFETY: the descriptor is borrowed, so it stays open for as long as it is registered.
     let readable = unsafe { AsyncFd::register_with_interest(inotify.as_fd(), Interest::READABLE) }?;
     // A panic may have lost events.

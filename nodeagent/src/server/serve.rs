@@ -1,6 +1,5 @@
 //! One listener for two kinds of callers: the API server and other agents speak gRPC, everybody else HTTP.
 
-use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -57,7 +56,7 @@ async fn converse(connection: Connection, service: Arc<NodeService>, pages: Arc<
     let (peer, closing) = (connection.peer().cloned(), connection.closing());
     let response = service_fn(move |request| {
         let (service, pages, peer) = (service.clone(), pages.clone(), peer.clone());
-        async move { Ok::<_, Infallible>(respond(service, &pages, peer, request).await) }
+        async move { Ok::<_, !>(respond(service, &pages, peer, request).await) }
     });
     let mut builder = auto::Builder::new(TokioExecutor::new());
     builder.http1().timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT);

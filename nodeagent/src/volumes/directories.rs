@@ -2,7 +2,6 @@
 //! of deleted ones. A directory that no volume names is left alone: the cluster may have been restored from an older backup.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
 use k8s_openapi::api::core::v1::{ObjectReference, PersistentVolume};
@@ -91,8 +90,8 @@ async fn watch_room(
     directories: &Directories,
     thresholds: &Thresholds,
     released: &[&PersistentVolume],
-) -> Infallible {
-    let Some(oldest) = room::next_to_go(released, jiff::Timestamp::now()) else { return std::future::pending().await };
+) -> ! {
+    let Some(oldest) = room::next_to_go(released, jiff::Timestamp::now()) else { std::future::pending::<!>().await };
     loop {
         let folder = directories.folder();
         let disk =

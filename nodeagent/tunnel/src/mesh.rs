@@ -52,7 +52,8 @@ impl<'a> Mesh<'a> {
     pub async fn open(options: &'a Options) -> Result<Mesh<'a>, BoxError> {
         let (connection, netlink, _) = rtnetlink::new_connection()?;
         vital::spawn("netlink", connection);
-        routes::remove_vxlan(&netlink).await?;
+        // This frees the UDP port for WireGuard.
+        keelson_netlink::remove_link(&netlink, keelson_mesh::VXLAN_DEVICE).await?;
         let (transport, replies) = Transport::open(&options.hostname_override, &options.cluster_cidr).await?;
         let filter =
             |(pods, port): (&IpNet, u16)| Filter::new(*pods, &options.cni_bridge, options.is_behind_nat(), port);

@@ -3,7 +3,6 @@
 //! Proxies and gateways run an [`Acknowledger`], and the pod's agent calls [`await_removal`]. Nothing is sent while no pod of a
 //! Service terminates, and nothing is stored.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -44,11 +43,11 @@ impl Acknowledger {
 
     /// Runs until it is dropped. Terminating pods wait for this process for as long as it runs.
     #[keelson_process::boxed]
-    pub async fn run(&self, client: &Client) -> Infallible {
+    pub async fn run(&self, client: &Client) -> ! {
         keelson_process::supervised!("endpoint-acknowledgements", self.reconnect(client)).await
     }
 
-    async fn reconnect(&self, client: &Client) -> Infallible {
+    async fn reconnect(&self, client: &Client) -> ! {
         let mut backoff = BACKOFF;
         loop {
             let (server, opened) = (client.transport().choice.current(), Instant::now());

@@ -14,7 +14,7 @@ use std::time::Duration;
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
 use keelson_process::{Shutdown, supervised};
-use rand::Rng;
+use rand::RngExt;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 

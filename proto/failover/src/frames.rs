@@ -71,7 +71,7 @@ pub fn encode(claims: &[Claim]) -> Vec<u8> {
 pub fn decode(bytes: &[u8]) -> Option<(Vec<Claim>, &[u8])> {
     let (count, rest) = bytes.split_first()?;
     let (claims, rest) = rest.split_at_checked(usize::from(*count) * CLAIM_BYTES)?;
-    let claims = claims.chunks_exact(CLAIM_BYTES).filter_map(|bytes| {
+    let claims = claims.as_chunks::<CLAIM_BYTES>().0.iter().filter_map(|bytes| {
         Some(Claim {
             address: Ipv6Addr::from(*bytes.first_chunk::<16>()?).to_canonical(),
             fitness: *FITNESSES.get(usize::from(bytes[16]))?,
@@ -112,7 +112,7 @@ fn neighbor_advertisement(address: Ipv6Addr, mac: [u8; 6]) -> Frame {
 
 /// RFC 1071, for an even number of bytes.
 fn checksum(bytes: &[u8]) -> u16 {
-    let words = bytes.chunks_exact(2).map(|word| u16::from_be_bytes([word[0], word[1]]));
+    let words = bytes.as_chunks().0.iter().copied().map(u16::from_be_bytes);
     !words.fold(0u16, |sum, word| {
         let (sum, carry) = sum.overflowing_add(word);
         sum + u16::from(carry)

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::task::{Context, Poll, ready};
 
 use ipnet::IpNet;
-use netlink_packet_route::address::{AddressAttribute, AddressHeaderFlags, AddressMessage, CacheInfo};
+use netlink_packet_route::address::{AddressAttribute, AddressCacheInfo, AddressHeaderFlags, AddressMessage};
 use nix::net::if_::InterfaceFlags;
 use nix::sys::socket::SockaddrStorage;
 use rtnetlink::Handle;
@@ -109,20 +109,18 @@ impl Link {
 
     /// The kernel removes the address after so many seconds, unless it is set again.
     pub async fn set(&self, address: IpAddr, seconds: u32) -> Result<(), rtnetlink::Error> {
-        let mut request = self.netlink.address().add(self.index, address, IpNet::from(address).prefix_len()).replace();
-        let message = request.message_mut();
-        *message = self.message(address);
+        let mut message = self.message(address);
         // With no preferred lifetime the address is deprecated, and so never the source of the machine's own connections.
-        let mut lifetimes = CacheInfo::default();
+        let mut lifetimes = AddressCacheInfo::default();
         lifetimes.ifa_valid = seconds;
         message.attributes.push(AddressAttribute::CacheInfo(lifetimes));
-        request.execute().await
+        self.netlink.address().replace(message).execute().await
     }
 
     pub async fn remove(&self, address: IpAddr) -> Result<(), rtnetlink::Error> {
         match self.netlink.address().del(self.message(address)).execute().await {
             Err(rtnetlink::Error::NetlinkError(error))
-                if [libc::EADDRNOTAVAIL, libc::ENODEV].contains(&-error.raw_code()) =>
+                if [libc::EADDRNOTAVAIL, libc::ENODEV].contains(&-error.code) =>
             {
                 Ok(())
             }
@@ -138,7 +136,7 @@ impl Link {
         if address.is_ipv6() {
             message.header.family = netlink_packet_route::AddressFamily::Inet6;
             // The former holder still has the address for a moment, which is no duplicate.
-            message.header.flags = AddressHeaderFlags::Nodad;
+            message.header.flags = AddressHeaderFlags::NoDad;
         }
         message.attributes = vec![AddressAttribute::Address(address), AddressAttribute::Local(address)];
         message

@@ -2,8 +2,6 @@
 
 use std::io;
 
-use netlink_sys::SocketAddr;
-
 use crate::socket::Netlink;
 use crate::{Batch, Error, wire};
 
@@ -28,9 +26,7 @@ impl Connection {
 
     /// The kernel's number for this end of the connection.
     pub fn port(&self) -> Result<u32, Error> {
-        let mut address = SocketAddr::new(0, 0);
-        self.socket.0.get_address(&mut address)?;
-        Ok(address.port_number())
+        Ok(self.socket.0.local_addr()?.port_number())
     }
 
     /// Makes the changes, whatever else has changed meanwhile.

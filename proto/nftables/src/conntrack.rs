@@ -96,7 +96,7 @@ impl Destinations {
     pub fn open() -> io::Result<Destinations> {
         let socket = Netlink::open()?;
         // The kernel has responded by the time that a request is sent.
-        socket.0.set_non_blocking(true)?;
+        socket.0.set_nonblocking(true)?;
         Ok(Destinations(socket))
     }
 

@@ -6,7 +6,7 @@ use std::os::fd::{AsRawFd, RawFd};
 use nix::sys::socket::{setsockopt, sockopt};
 
 use crate::Error;
-use crate::socket::{Netlink, retried};
+use crate::socket::Netlink;
 use crate::wire::{self, SUBSYSTEM};
 
 /// Group 7 of nfnetlink: all changes of nftables in this network namespace.
@@ -22,7 +22,7 @@ impl Monitor {
         let socket = Netlink::open()?;
         setsockopt(&socket.0, sockopt::RcvBufForce, &BACKLOG).map_err(io::Error::from)?;
         socket.0.add_membership(GROUP)?;
-        socket.0.set_non_blocking(true)?;
+        socket.0.set_nonblocking(true)?;
         Ok(Monitor(socket))
     }
 
@@ -31,7 +31,7 @@ impl Monitor {
     pub fn changed(&self, table: &str, ours: u32) -> Result<bool, Error> {
         let mut changed = false;
         loop {
-            let datagram = match retried(|| self.0.0.recv_from_full()) {
+            let datagram = match self.0.0.recv_from_full() {
                 Ok((datagram, _)) => datagram,
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(changed),
                 // More has changed than there was room for.

@@ -2,7 +2,6 @@
 
 use std::io;
 
-use netlink_sys::protocols::NETLINK_NETFILTER;
 use netlink_sys::{Socket, SocketAddr};
 use nix::sys::socket::{setsockopt, sockopt};
 
@@ -17,7 +16,7 @@ pub struct Netlink(pub Socket);
 
 impl Netlink {
     pub fn open() -> io::Result<Netlink> {
-        let mut socket = Socket::new(NETLINK_NETFILTER)?;
+        let socket = Socket::new(libc::NETLINK_NETFILTER)?;
         socket.bind_auto()?;
         socket.connect(&SocketAddr::new(0, 0))?;
         // Errors then come with a text and without the rejected message. A kernel that lacks this works too.
@@ -32,11 +31,11 @@ impl Netlink {
             // Who may change nftables may also pass the limit for buffers.
             setsockopt(&self.0, sockopt::SndBufForce, &(buffer.len() + OVERHEAD))?;
         }
-        retried(|| self.0.send(buffer, 0)).map(|_| ())
+        self.0.send(buffer, 0).map(|_| ())
     }
 
     pub fn receive(&self) -> io::Result<Vec<u8>> {
-        retried(|| self.0.recv_from_full()).map(|(datagram, _)| datagram)
+        self.0.recv_from_full().map(|(datagram, _)| datagram)
     }
 }
 
@@ -53,15 +52,6 @@ pub fn request(socket: &Netlink, kind: u16, family: u8, attributes: &Attributes)
                 0 => Ok(()),
                 number => Err(io::Error::from_raw_os_error(number)),
             };
-        }
-    }
-}
-
-pub fn retried<T>(mut call: impl FnMut() -> io::Result<T>) -> io::Result<T> {
-    loop {
-        match call() {
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            other => return other,
         }
     }
 }

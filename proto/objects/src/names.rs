@@ -295,7 +295,7 @@ const SUFFIX_ALPHABET: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
 
 /// A random suffix of `length` characters.
 pub fn random_suffix(length: usize) -> String {
-    use rand::Rng;
+    use rand::RngExt;
     let mut random = rand::rng();
     (0..length).map(|_| SUFFIX_ALPHABET[random.random_range(0..SUFFIX_ALPHABET.len())] as char).collect()
 }

@@ -6,7 +6,6 @@
 mod indicators;
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::fmt::Write as _;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -179,7 +178,7 @@ impl Health {
     ) -> Result<(), crate::BoxError> {
         let service = service_fn(|request| {
             let response = self.respond(&request);
-            async move { Ok::<_, Infallible>(response) }
+            async move { Ok::<_, !>(response) }
         });
         let mut http = hyper::server::conn::http1::Builder::new();
         http.timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT).max_buf_size(16 * 1024);

@@ -3,7 +3,6 @@
 //! Health ports ask for no credentials, and so stay on loopback.
 
 use std::collections::HashMap;
-use std::convert::Infallible;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -93,7 +92,7 @@ async fn serve_connection(stream: TcpStream, tls: Option<TlsAcceptor>, target: &
             Err((code, why)) => (code, why + "\n"),
         };
         let response = Response::builder().status(code).header(header::CONTENT_TYPE, crate::metrics::CONTENT_TYPE);
-        Ok::<_, Infallible>(response.body(text).expect("a status and a constant header make a response"))
+        Ok::<_, !>(response.body(text).expect("a status and a constant header make a response"))
     });
     let mut http = hyper::server::conn::http1::Builder::new();
     http.keep_alive(false).header_read_timeout(None).max_buf_size(16 * 1024);

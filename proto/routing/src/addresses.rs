@@ -53,7 +53,7 @@ impl From<Document> for Class {
             Request { addresses: first(ADDRESSES), pool: first(POOL), exclusive: exclusive_setting(metadata) };
         let names_address = request.addresses.is_some() || request.pool.is_some() || request.exclusive == Some(true);
         let service_type = annotation(metadata, SERVICE_TYPE);
-        let request = Some(request).filter(|_| service_type == Some("LoadBalancer"));
+        let request = (service_type == Some("LoadBalancer")).then_some(request);
         let problem = (request.is_none() && (service_type.is_some() || names_address)).then(|| {
             let message = format!("The class has no address of its own. Annotate it with {SERVICE_TYPE}=LoadBalancer");
             Problem::new("InvalidAnnotation", message)

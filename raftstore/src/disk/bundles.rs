@@ -418,7 +418,7 @@ mod tests {
                     },
                     Step::Put(number, size) => batch.put(record(number), vec![1; size]),
                     Step::Remove(numbers) => numbers.iter().for_each(|number| batch.remove(record(*number))),
-                    Step::Others(value) => for kind in [b'a', b'h', b'v'] {
+                    Step::Others(value) => for kind in *b"ahv" {
                         batch.put([kind].to_vec(), vec![value; 10]);
                     },
                     Step::Reopen => {

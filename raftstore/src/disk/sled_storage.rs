@@ -390,7 +390,7 @@ mod tests {
 
     #[test]
     fn no_leaf_becomes_a_blob_file_when_it_takes_in_its_neighbour() {
-        use rand::{Rng as _, SeedableRng as _};
+        use rand::{RngExt as _, SeedableRng as _};
         let directory = tempfile::tempdir().expect("a directory");
         let storage = open(directory.path());
         let changed = || directory.path().join("blobs").metadata().and_then(|blobs| blobs.modified()).expect("a time");

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use keelson_files::damage::{AsEvidence as _, Evidence};
 use keelson_wire::raft::{Entry, JournalFrame, JournalRun, LogId, Vote, entry::Payload};
 use prost::Message as _;
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 
 use super::power::{PowerDirectory, seeded};

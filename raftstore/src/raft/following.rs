@@ -4,9 +4,8 @@
 //! no other leader had a quorum before; so whatever was committed till then, this leader knows of (Ongaro, "Consensus:
 //! bridging theory and practice", section 6.4).
 //!
-//! openraft asks, too, by the acknowledgements of what it sends after the question. It takes those of older entries for
-//! them where they come late (0.10.0-alpha.37, `InflightAppendQueue::drain_acked`): a leader that had been cut off and
-//! replaced served reads when the cut ended.
+//! openraft asks, too, but infers the time of each acknowledgement from the log index that it names (`InflightAppendQueue`). Here
+//! each response belongs to one question, so that a late one cannot confirm a leader that has been replaced.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

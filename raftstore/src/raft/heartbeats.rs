@@ -13,7 +13,7 @@ use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use openraft::errors::RPCError;
-use openraft::raft::{StreamAppendError, StreamAppendResult};
+use openraft::raft::{AppendError, AppendResult};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::types::{LogId, TypeConfig, Vote};
@@ -21,7 +21,7 @@ use super::types::{LogId, TypeConfig, Vote};
 /// A heartbeat is dropped after this many intervals, which also bounds how many are in flight.
 const MAX_AGE_IN_INTERVALS: u32 = 32;
 
-pub type Response = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
+pub type Response = Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>;
 
 #[derive(Clone, Copy, PartialEq)]
 pub struct Heartbeat {
@@ -34,9 +34,9 @@ pub struct Heartbeat {
 fn stands_in(earlier: &Heartbeat, response: &Response, current: &Heartbeat) -> bool {
     earlier.vote == current.vote
         && match response {
-            Ok(Ok(_) | Err(StreamAppendError::HigherVote(_))) => true,
+            Ok(Ok(_) | Err(AppendError::HigherVote(_))) => true,
             // openraft takes a conflict to be about the entry that the current heartbeat names.
-            Ok(Err(StreamAppendError::Conflict(_))) => earlier.previous == current.previous,
+            Ok(Err(AppendError::Conflict { .. })) => earlier.previous == current.previous,
             Err(_) => false,
         }
 }

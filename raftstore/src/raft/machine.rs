@@ -21,7 +21,7 @@ use super::codec;
 use super::log::estimated_bytes;
 use super::off_thread;
 use super::snapshot::{Pin, Pinned, SnapshotData};
-use super::types::{LogId, Outcome, Payload, Peer, SnapshotMeta, StoredMembership, Term, TypeConfig};
+use super::types::{LogId, Membership, Outcome, Payload, SnapshotMeta, StoredMembership, Term, TypeConfig};
 use super::watch;
 use crate::disk::{self, Damage, Filler, NextState, States, Storage};
 use crate::failpoints::{Point, reached};
@@ -34,7 +34,7 @@ const MAX_BATCH_LEN: usize = 256;
 const MAX_BATCH_BYTES: usize = 1 << 20;
 const REVISIONS_PER_COMPACTION_STEP: usize = 512;
 
-pub type MachineSnapshot = Snapshot<Term, u64, Peer, SnapshotData>;
+pub type MachineSnapshot = Snapshot<Term, Membership, SnapshotData>;
 
 /// The replicated state machine: the key-value database to which committed entries are applied, and its readers' view.
 pub struct Machine {

@@ -1,7 +1,7 @@
 //! Raft, by openraft, and everything that knows of openraft.
 //!
-//! The rest of the store speaks to [`Consensus`]: propose a command, ask for a read index, change the members. It is an
-//! alpha release that stays behind this interface.
+//! The rest of the store speaks to [`Consensus`]: propose a command, ask for a read index, change the members. openraft
+//! stays behind this interface.
 
 mod byte_budget;
 mod codec;

@@ -18,8 +18,8 @@ use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::RPCOption;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError, StreamAppendResult,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+    VoteRequest, VoteResponse,
 };
 use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use parking_lot::Mutex;
@@ -309,7 +309,7 @@ impl PeerNetwork {
             target: self.target,
             vote: Some(vote_to_wire(&rpc.vote)),
             last_log_id: rpc.last_log_id.as_ref().map(log_id_to_wire),
-            leadership_transfer: rpc.leadership_transfer,
+            leadership_transfer: rpc.leadership_transfer_from.is_some(),
         }
     }
 }
@@ -333,15 +333,15 @@ fn append_request(cluster_id: u64, target: u64, request: &AppendEntriesRequest<T
     }
 }
 
-fn append_result(response: wire::AppendResponse) -> Result<StreamAppendResult<TypeConfig>, codec::Error> {
+fn append_result(response: wire::AppendResponse) -> Result<AppendResult<TypeConfig>, codec::Error> {
     Ok(match response.result.ok_or(codec::Error::Lacks("result"))? {
         Appended::Appended(appended) => Ok(appended.last.map(codec::log_id)),
-        Appended::Conflict(id) => Err(StreamAppendError::Conflict(codec::log_id(id))),
-        Appended::HigherVote(vote) => Err(StreamAppendError::HigherVote(codec::vote(vote))),
+        Appended::Conflict(id) => Err(AppendError::Conflict { log_id: codec::log_id(id), hint: None }),
+        Appended::HigherVote(vote) => Err(AppendError::HigherVote(codec::vote(vote))),
     })
 }
 
-type AppendResults<'s> = BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>;
+type AppendResults<'s> = BoxStream<'s, Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>>;
 
 impl RaftNetworkV2<TypeConfig> for PeerNetwork {
     type SnapshotData = SnapshotData;
@@ -350,12 +350,9 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
         let mut responses = self.stream_append(futures::stream::iter([rpc]), option).await?;
-        match responses.next().await {
-            Some(result) => Ok(result?.into()),
-            None => Err(no_response()),
-        }
+        responses.next().await.ok_or_else(no_response)?
     }
 
     fn stream_append<'s, S>(
@@ -453,9 +450,9 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
     }
 }
 
-/// Removes the request's commit index unless it is from the sender's own term. This is the first guard that
-/// `consensus::guards` describes. A commit of the sender's own term is an entry of its own log, and earlier entries are
-/// committed with its first.
+/// Removes the request's commit index unless it is from the sender's own term. Before openraft 0.10.2, a stream
+/// of an ended term can send the commit index of a later one (its issue 2245), and a follower would commit overwritten entries.
+/// A commit of the sender's own term is an entry of its own log, and earlier entries are committed with its first.
 pub(super) fn with_own_commit(mut request: AppendEntriesRequest<TypeConfig>) -> AppendEntriesRequest<TypeConfig> {
     if !planted(Bug::UnguardedRaft) {
         request.leader_commit.take_if(|commit| commit.leader_id.term != request.vote.leader_id.term);

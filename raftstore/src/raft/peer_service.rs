@@ -8,7 +8,7 @@ use keelson_wire::raft as wire;
 use keelson_wire::raft::append_response::Result as Appended;
 use keelson_wire::raft::change_members_request::Change;
 use keelson_wire::raft::raft_server::{Raft, RaftServer};
-use openraft::raft::{AppendEntriesRequest, StreamAppendError, TransferLeaderRequest, VoteRequest, VoteResponse};
+use openraft::raft::{AppendEntriesRequest, AppendError, TransferLeaderRequest, VoteRequest, VoteResponse};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::byte_budget::ByteBudget;
@@ -19,7 +19,7 @@ use super::machine::MachineSnapshot;
 use super::network::{MAX_PEER_MESSAGE, with_own_commit};
 use super::snapshot::{self, SnapshotData};
 use super::snapshot_receiver::{SnapshotReceiver, stopped};
-use super::types::{Command, Peer, SnapshotMeta, StoredMembership, TypeConfig};
+use super::types::{Command, Peer, SnapshotMeta, StoredMembership, TypeConfig, Vote};
 
 /// The gRPC service that handles the other members' Raft requests.
 pub struct PeerService {
@@ -60,7 +60,11 @@ impl PeerService {
         self.check_recipient(request.cluster_id, Some(request.target))?;
         let vote = codec::required_vote(request.vote).map_err(malformed)?;
         let mut vote_request = VoteRequest::new(vote, request.last_log_id.map(codec::log_id));
-        vote_request.leadership_transfer = request.leadership_transfer;
+        // A transfer's target campaigns in the term after that of the leader who chose it, and a term has one leader. openraft lets
+        // the request pass the lease only if this member follows that very leader.
+        let leader = self.consensus.leadership().leader.filter(|_| request.leadership_transfer);
+        let term = vote.leader_id.term.saturating_sub(1);
+        vote_request.leadership_transfer_from = leader.map(|leader| Vote::new_committed(term, leader));
         Ok(vote_request)
     }
 
@@ -153,8 +157,8 @@ impl Raft for PeerService {
             drop(reservations.try_recv());
             let result = match result.map_err(stopped)? {
                 Ok(last) => Appended::Appended(wire::Appended { last: last.as_ref().map(log_id_to_wire) }),
-                Err(StreamAppendError::Conflict(id)) => Appended::Conflict(log_id_to_wire(&id)),
-                Err(StreamAppendError::HigherVote(vote)) => Appended::HigherVote(vote_to_wire(&vote)),
+                Err(AppendError::Conflict { log_id, .. }) => Appended::Conflict(log_id_to_wire(&log_id)),
+                Err(AppendError::HigherVote(vote)) => Appended::HigherVote(vote_to_wire(&vote)),
             };
             Ok(wire::AppendResponse { result: Some(result) })
         });

@@ -33,11 +33,11 @@ pub type LeaderId = openraft::impls::leader_id_std::LeaderId<u64, u64>;
 pub type Term = <LeaderId as openraft::vote::RaftLeaderId>::Committed;
 pub type LogId = openraft::LogId<Term>;
 pub type Vote = openraft::Vote<LeaderId>;
-pub type Payload = openraft::EntryPayload<Command, u64, Peer>;
+pub type Payload = openraft::EntryPayload<Command, Membership>;
 pub type Entry = openraft::Entry<Term, Payload>;
 pub type Membership = openraft::Membership<u64, Peer>;
-pub type StoredMembership = openraft::StoredMembership<Term, u64, Peer>;
-pub type SnapshotMeta = openraft::SnapshotMeta<Term, u64, Peer>;
+pub type StoredMembership = openraft::StoredMembership<Term, Membership>;
+pub type SnapshotMeta = openraft::SnapshotMeta<Term, Membership>;
 
 /// A member's name and the URLs at which the other members reach it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

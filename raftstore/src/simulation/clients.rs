@@ -10,7 +10,7 @@ use keelson_wire::etcdserverpb::{
     TxnRequest,
 };
 use keelson_wire::raft::command::Change;
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom as _;
 use tonic::{Code, Status};
@@ -92,7 +92,7 @@ impl Client {
     /// Puts some keys at once, and deletes another.
     async fn transaction(&mut self, number: u64) -> Result<(), Status> {
         let keys = self.random.random_range(2..=4);
-        let mut keys: Vec<Vec<u8>> = (0..KEYS).choose_multiple(&mut self.random, keys).into_iter().map(key).collect();
+        let mut keys: Vec<Vec<u8>> = (0..KEYS).sample(&mut self.random, keys).into_iter().map(key).collect();
         let doomed = keys.pop().unwrap_or_default();
         let changes: Vec<Acknowledged> = keys.into_iter().map(|key| change(key, self.value(number))).collect();
         let operation = |request| RequestOp { request: Some(request) };

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use keelson_wire::raft::Node;
 use keelson_wire::raft::change_members_request::Change;
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::seq::{IndexedRandom as _, IteratorRandom as _};
 
 use super::cluster::{Cluster, peer};
@@ -134,7 +134,7 @@ impl Cluster {
     fn cut(&mut self) {
         let all: Vec<Id> = self.members.keys().copied().collect();
         let half = self.random.random_range(1..=all.len() / 2);
-        let few: BTreeSet<Id> = all.iter().copied().choose_multiple(&mut self.random, half).into_iter().collect();
+        let few: BTreeSet<Id> = all.iter().copied().sample(&mut self.random, half).into_iter().collect();
         let (out, back) =
             *[(true, true), (true, false), (false, true)].choose(&mut self.random).unwrap_or(&(true, true));
         let mut cut = BTreeSet::new();

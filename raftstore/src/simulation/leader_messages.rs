@@ -1,10 +1,10 @@
-//! Messages of a leader that openraft mishandles, at seeded moments: each shows its bug without [`raft`](crate::raft)'s guards.
+//! Messages of a leader that are stale or needless, at seeded moments.
 
 use std::sync::Arc;
 
 use keelson_wire::raft as wire;
 use parking_lot::Mutex;
-use rand::Rng as _;
+use rand::RngExt as _;
 
 use super::carrier;
 use super::cluster::{Cluster, Outcome, peer};
@@ -16,21 +16,28 @@ use crate::raft::{Consensus, Dialer};
 
 const SEEDS: std::ops::Range<u64> = 0..30;
 
-/// Two seeds show the fault without the guards, and the same two do not with them.
-fn shown_without_guards(story: fn(&mut Cluster) -> Outcome, finding: &str) {
-    let run = |seed, bug| {
-        seed_chance(seed);
-        plant(bug);
-        let mut cluster = Cluster::new(Plan { members: 3, ..Plan::of(seed) });
-        let millis = cluster.random.random_range(1_500..2_000);
-        steps(&mut cluster, millis).and_then(|()| story(&mut cluster))
-    };
-    let shows = |seed: &u64| run(*seed, Some(Bug::UnguardedRaft)).is_err_and(|what| what.contains(finding));
+fn run(story: fn(&mut Cluster) -> Outcome, seed: u64, bug: Option<Bug>) -> Outcome {
+    seed_chance(seed);
+    plant(bug);
+    let mut cluster = Cluster::new(Plan { members: 3, ..Plan::of(seed) });
+    let millis = cluster.random.random_range(1_500..2_000);
+    steps(&mut cluster, millis).and_then(|()| story(&mut cluster))
+}
+
+fn holds(story: fn(&mut Cluster) -> Outcome) {
+    for seed in 0..4 {
+        assert_eq!(run(story, seed, None), Ok(()), "seed {seed}");
+    }
+}
+
+/// Two seeds show the fault without the guard, and the same two do not with it.
+fn shown_without_the_guard(story: fn(&mut Cluster) -> Outcome, finding: &str) {
+    let shows = |seed: &u64| run(story, *seed, Some(Bug::UnguardedRaft)).is_err_and(|what| what.contains(finding));
     let seeds: Vec<u64> = SEEDS.filter(shows).take(2).collect();
     println!("shown by the seeds {seeds:?}");
     assert_eq!(seeds.len(), 2);
     for seed in seeds {
-        assert_eq!(run(seed, None), Ok(()), "seed {seed}");
+        assert_eq!(run(story, seed, None), Ok(()), "seed {seed}");
     }
 }
 
@@ -74,7 +81,7 @@ fn cut_off(cluster: &Cluster, member: Id) {
     cluster.net().set_cut(others.flat_map(|other| [(other, member), (member, other)]).collect());
 }
 
-/// openraft's stream reads its vote and the commit index one after the other. The simulation has one thread, so nothing can come
+/// An older openraft's stream reads its vote and the commit index one after the other. The simulation has one thread, so nothing can come
 /// between them, and the request is made here as that stream would make it.
 #[test]
 fn a_commit_of_a_later_term_from_an_old_stream_commits_nothing() {
@@ -107,7 +114,7 @@ fn a_commit_of_a_later_term_from_an_old_stream_commits_nothing() {
     }
     let is_found =
         |cluster: &mut Cluster| story(cluster).map_err(|what| what.replace("applied different entries", "was applied"));
-    shown_without_guards(is_found, "was applied");
+    shown_without_the_guard(is_found, "was applied");
 }
 
 /// A snapshot that the leader took a moment ago, to a follower with a slow disk that has been sent the same as entries.
@@ -135,7 +142,7 @@ fn snapshot_of_what_is_on_its_way(cluster: &mut Cluster) -> Outcome {
 
 #[test]
 fn a_needless_snapshot_is_acknowledged_only_when_its_entries_are_on_the_disk() {
-    shown_without_guards(snapshot_of_what_is_on_its_way, "on the disk");
+    holds(snapshot_of_what_is_on_its_way);
 }
 
 /// openraft asserts in a debug build that its progress never goes back.
@@ -159,7 +166,7 @@ fn a_snapshot_that_ends_inside_the_log_is_not_installed() {
         }
         Ok(())
     }
-    shown_without_guards(story, "panicked");
+    holds(story);
 }
 
 #[test]

@@ -13,7 +13,7 @@ use keelson_wire::raft as wire;
 use keelson_wire::raft::raft_server::RaftServer;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::trace::Trace;
 use crate::raft::PeerService;

@@ -9,7 +9,7 @@ use futures::FutureExt as _;
 use openraft::rt::deterministic_rng::DeterministicRng;
 use openraft::{AsyncRuntime, OptionalSend};
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::watch::SimulatedWatch;
 use crate::failpoints::{Bug, Point};

@@ -148,7 +148,7 @@ fn a_leader_that_was_replaced_behind_a_cut_serves_no_read() {
         let process = cluster.members[&old].process.as_ref().expect("it runs");
         let (requests, history) = (process.requests().expect("it has begun"), cluster.surroundings.history.clone());
         process.spawn(async move {
-            for number in 0_u64.. {
+            for number in 0..u64::MAX {
                 let (requests, history) = (requests.clone(), history.clone());
                 tokio::time::sleep(Duration::from_millis(5)).await;
                 if number < 3 {

@@ -15,7 +15,7 @@ use prost::Message as _;
 use raftstore::disk::{Batch, DataDirectory, Storage as _};
 use raftstore::mvcc::{Key, state_records};
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use crate::harness::{Cluster, Member, own_port, prefix, put};
 

@@ -112,7 +112,7 @@ impl Census {
 #[cfg(test)]
 mod tests {
     use rand::rngs::StdRng;
-    use rand::{Rng as _, SeedableRng as _};
+    use rand::{RngExt as _, SeedableRng as _};
     use serde_json::json;
 
     use super::*;

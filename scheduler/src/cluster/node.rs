@@ -29,7 +29,7 @@ pub struct NodeInfo {
     is_tainted: bool,
     is_unschedulable: bool,
     /// Its labels. As many as nodes have by themselves need no pointer.
-    pub(super) domains: SmallVec<[(Topology, Domain); 8]>,
+    pub(super) domains: SmallVec<(Topology, Domain), 8>,
     /// Pods for which room is being made here.
     pub(super) nominees: Vec<Arc<PodInfo>>,
 }

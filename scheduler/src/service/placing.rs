@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use rand::Rng;
+use rand::RngExt;
 use tokio::time::Instant;
 use tracing::Span;
 

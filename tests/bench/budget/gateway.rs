@@ -1,7 +1,5 @@
 //! An Ingress with TLS, whose backend is a task of this process.
 
-use std::convert::Infallible;
-
 use bytes::Bytes;
 use http::{Method, Response};
 use http_body_util::Full;
@@ -37,7 +35,7 @@ pub async fn publish(cluster: &Cluster, admin: &Server) -> Result<Server> {
 
 async fn serve(listener: TcpListener) {
     while let Ok((stream, _)) = listener.accept().await {
-        let hello = service_fn(|_| async { Ok::<_, Infallible>(Response::new(Full::new(Bytes::from("hello\n")))) });
+        let hello = service_fn(|_| async { Ok::<_, !>(Response::new(Full::new(Bytes::from("hello\n")))) });
         tokio::spawn(http1::Builder::new().serve_connection(TokioIo::new(stream), hello));
     }
 }

@@ -1,6 +1,5 @@
 //! Two real API servers on the simulated store, and the connections in memory that lead to them and from them.
 
-use std::convert::Infallible;
 use std::sync::{Arc, OnceLock};
 
 use apiserver::embedded::Server;
@@ -52,7 +51,7 @@ pub fn get(index: usize) -> &'static (Server, Member) {
     &RUNNING.get().expect("the servers run")[index]
 }
 
-type Responding = BoxFuture<'static, Result<http::Response<Body>, Infallible>>;
+type Responding = BoxFuture<'static, Result<http::Response<Body>, !>>;
 pub type Handler = Arc<dyn Fn(http::Request<hyper::body::Incoming>) -> Responding + Send + Sync>;
 
 /// HTTP/2 through a pipe in memory.

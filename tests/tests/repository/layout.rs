@@ -70,7 +70,7 @@ fn a_component_depends_on_crates_under_proto_and_on_no_other_component() {
 #[test]
 fn the_crates_under_proto_are_layered() {
     let dependencies = dependencies();
-    let allowed: [(&str, &[&str]); 19] = [
+    let allowed: [(&str, &[&str]); 20] = [
         ("keelson-claims", &[]),
         ("keelson-copier", &["keelson-objects", "keelson-volume"]),
         ("keelson-files", &[]),
@@ -78,6 +78,7 @@ fn the_crates_under_proto_are_layered() {
         ("keelson-images", &[]),
         ("keelson-formats", &["keelson-commit"]),
         ("keelson-cel", &["keelson-formats"]),
+        ("keelson-netlink", &[]),
         ("keelson-nftables", &["keelson-files"]),
         ("keelson-wire", &[]),
         ("keelson-objects", &["keelson-formats"]),

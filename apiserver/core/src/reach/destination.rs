@@ -107,7 +107,7 @@ fn no_endpoints(service: &str) -> StatusError {
 /// The pod that an endpoint names, if the address is the pod's own: who writes endpoints may write anything.
 fn pod_of(cluster: &Cluster, namespace: &str, endpoint: &Value, port: u16) -> Option<Destination> {
     let (address, target) = (endpoint.strings("addresses").next()?, endpoint.sub("targetRef"));
-    let name = Some(target.text("name")).filter(|_| target.text("kind") == "Pod")?;
+    let name = (target.text("kind") == "Pod").then_some(target.text("name"))?;
     let pod = cluster.cached("", "pods", namespace, name)?.value().ok()?;
     let is_its_own = pod.sub("status").items("podIPs").iter().any(|own| own.text("ip") == address);
     is_its_own.then(|| Destination::Pod { namespace: namespace.to_owned(), name: name.to_owned(), port })

@@ -3,7 +3,6 @@
 //! The direct way comes first, because it works while the pod's agent restarts. If it does not lead there soon, as when the server
 //! has no route or a NetworkPolicy drops its packets, the agent is asked to [carry the connection](super::tunnel) too.
 
-use std::convert::Infallible;
 use std::fs::File;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -32,9 +31,9 @@ pub enum PodNetwork {
 }
 
 impl FromStr for PodNetwork {
-    type Err = Infallible;
+    type Err = !;
 
-    fn from_str(text: &str) -> Result<PodNetwork, Infallible> {
+    fn from_str(text: &str) -> Result<PodNetwork, !> {
         Ok(if text == "host" { PodNetwork::Host } else { PodNetwork::Namespace(text.into()) })
     }
 }

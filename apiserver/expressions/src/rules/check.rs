@@ -126,7 +126,7 @@ impl Checker<'_> {
         let structure = subject.structure;
         let most = |name: &str| schema.int(name).map(|most| u64::try_from(most).unwrap_or(0));
         let times = |most: Option<u64>| Some(subject.count?.saturating_mul(most?));
-        let here = Some(path).filter(|_| !matches!(structure.list, ListType::Map(_)));
+        let here = (!matches!(structure.list, ListType::Map(_))).then_some(path);
         let each = [
             ("items", structure.items.as_deref(), times(most("maxItems")), subject.uncomparable.or(here)),
             ("additionalProperties", structure.values(), times(most("maxProperties")), subject.uncomparable),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use prost::Message as _;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::*;
 use crate::storage::author::Author;
@@ -214,8 +214,7 @@ fn erased_values_are_gone_from_the_file_and_recording_goes_on() {
     model.record(&archive, 60);
     archive.close().unwrap();
     let view = opened(directory.path(), ROOMY).view(None);
-    for revision in 20..=60 {
-        let mut expected = model.states[revision].clone();
+    for (revision, mut expected) in model.states.iter().cloned().enumerate().skip(20) {
         expected.retain(|key, (revision, _)| key != b"/3" || *revision > 40);
         assert_eq!(state(&view, When::Revision(revision as i64)), Ok(expected));
     }

@@ -6,7 +6,7 @@
 use std::net::IpAddr;
 
 use ipnet::IpNet;
-use rand::Rng;
+use rand::RngExt;
 use serde_json::Value;
 
 use crate::cluster::Cluster;
@@ -66,7 +66,7 @@ pub fn first(range: IpNet) -> IpAddr {
 }
 
 /// A free address, drawn at random. `is_taken` may be wrong for a moment: the claim in the store decides.
-pub fn draw(range: IpNet, random: &mut impl Rng, is_taken: impl Fn(IpAddr) -> bool) -> Option<IpAddr> {
+pub fn draw(range: IpNet, random: &mut impl RngExt, is_taken: impl Fn(IpAddr) -> bool) -> Option<IpAddr> {
     let size = usable(range);
     let reserved = static_part(size);
     for (from, to) in [(reserved, size), (0, reserved)] {

@@ -1,6 +1,6 @@
 //! Which port on every node a service gets.
 
-use rand::Rng;
+use rand::RngExt;
 use serde_json::{Value, json};
 
 use crate::port_range::PortRange;
@@ -15,6 +15,6 @@ pub fn claim(namespace: &str, name: &str) -> Value {
 }
 
 /// From the default range.
-pub fn draw(random: &mut impl Rng, is_taken: impl Fn(i64) -> bool) -> Option<i64> {
+pub fn draw(random: &mut impl RngExt, is_taken: impl Fn(i64) -> bool) -> Option<i64> {
     PortRange::default().draw(random, is_taken)
 }

@@ -4,7 +4,6 @@
 //! and [`upgrade`](super::upgrade) carries the new protocol. All of that is one task, so whatever ends the task ends the connection.
 
 use std::cell::{Cell, RefCell};
-use std::convert::Infallible;
 use std::future::pending;
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -223,9 +222,9 @@ struct Service(Rc<Connection>);
 
 impl hyper::service::Service<http::Request<Incoming>> for Service {
     type Response = Response;
-    type Error = Infallible;
+    type Error = !;
     /// Boxed, so that a connection that waits, or carries a watch, has no room for a request.
-    type Future = LocalBoxFuture<'static, Result<Response, Infallible>>;
+    type Future = LocalBoxFuture<'static, Result<Response, !>>;
 
     fn call(&self, request: http::Request<Incoming>) -> Self::Future {
         let connection = self.0.clone();

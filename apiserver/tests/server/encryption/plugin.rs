@@ -1,7 +1,6 @@
 //! A KMS v2 plugin on a Unix socket. Its cipher is an XOR with a byte that the id of the key names.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -72,7 +71,7 @@ pub fn serve(socket: &Path, state: Arc<Mutex<State>>) {
 async fn respond(
     request: Request<Incoming>,
     state: Arc<Mutex<State>>,
-) -> Result<Response<impl hyper::body::Body<Data = Bytes, Error = Infallible>>, hyper::Error> {
+) -> Result<Response<impl hyper::body::Body<Data = Bytes, Error = !>>, hyper::Error> {
     let path = request.uri().path().to_owned();
     let request = DecryptRequest::decode(request.collect().await?.to_bytes().slice(5..)).expect("a message");
     let message = call(&path, request, &mut state.lock());

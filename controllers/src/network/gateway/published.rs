@@ -91,7 +91,8 @@ pub fn secrets(needed: &Needed, view: &View, state: &State, reservations: &Reser
     let mut add = |name: String, source: Option<&ObjectKey>, data| {
         wanted.insert(name.clone(), json!({ "metadata": metadata(&name, source), "data": data }))
     };
-    let name = |what, source: &ObjectKey| format!("gateway-{what}-{:.32x}", Sha256::digest(source.to_string()));
+    let name =
+        |what, source: &ObjectKey| format!("gateway-{what}-{}", hex::encode(&Sha256::digest(source.to_string())[..16]));
     for source in &needed.certificates {
         if let Some(Ok(pair)) = view.secret(source).map(|secret| secret.certificate()) {
             add(name("tls", source), Some(source), json!({ "tls.crt": pair.chain, "tls.key": pair.key }));

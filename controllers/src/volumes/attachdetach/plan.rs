@@ -19,7 +19,7 @@ pub fn source(volume: &PersistentVolume) -> Option<&CSIPersistentVolumeSource> {
 
 /// Agents find an attachment by this.
 pub fn name(driver: &str, handle: &str, node: &str) -> String {
-    format!("csi-{:x}", Sha256::digest([handle, driver, node].concat()))
+    format!("csi-{}", hex::encode(Sha256::digest([handle, driver, node].concat())))
 }
 
 /// Whether the attachment is of this disk. Its name tells that even when its PersistentVolume is gone.

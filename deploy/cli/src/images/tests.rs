@@ -1,7 +1,7 @@
 use std::io::Write as _;
 
 use keelson_images::{Blob, Walk};
-use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use serde_json::json;
 
 use super::{archive::Archive, input};

@@ -1,5 +1,5 @@
 use keelson_supervisor::cluster::Server;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::*;
 use crate::machines::Role;

@@ -95,7 +95,7 @@ impl Elsewhere {
     async fn route(&self, layout: Layout) -> Result<Route> {
         let (kubeconfig, context) = (self.kubeconfig.clone(), self.context.clone());
         let options = remote::Options { kubeconfig, context, ..remote::Options::default() };
-        Route::new(Some(layout).filter(|_| !options.names_a_cluster()), &options).await
+        Route::new((!options.names_a_cluster()).then_some(layout), &options).await
     }
 
     pub async fn status(&self, layout: Layout, format: Format) -> Result<()> {

@@ -287,7 +287,7 @@ mod tests {
 
     use keelson_supervisor::cluster::Network;
     use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     use super::*;
 

@@ -30,7 +30,7 @@ pub fn give(layout: &Layout, cluster: &Cluster) -> Result<Option<Given>> {
     let directory = file.parent().unwrap_or(&person.dir).to_owned();
     let is_new = !directory.exists();
     files::write(&file, &text, 0o600)?;
-    for path in [Some(&directory).filter(|_| is_new), Some(&file)].into_iter().flatten() {
+    for path in [is_new.then_some(&directory), Some(&file)].into_iter().flatten() {
         chown(path, Some(person.uid), Some(person.gid))
             .map_err(|error| Error::file("give away", path, error.into()))?;
     }
@@ -50,7 +50,7 @@ pub fn take_back(layout: &Layout, cluster: &Cluster) -> Result<()> {
 fn kubeconfig_paths(layout: &Layout, cluster: &Cluster, person: &User) -> Vec<PathBuf> {
     let own = format!(".kube/keelson{}", cluster.slot);
     let is_main = layout.root() == Path::new("/");
-    let indices = [Some(DEFAULT.to_owned()).filter(|_| is_main), Some(own)];
+    let indices = [is_main.then(|| DEFAULT.to_owned()), Some(own)];
     indices.into_iter().flatten().map(|path| person.dir.join(path)).collect()
 }
 

@@ -27,7 +27,7 @@ impl Target {
     pub fn machine(&self) -> Option<Layout> {
         let layout = self.layout()?;
         let is_readable = std::fs::File::open(layout.pki_file("ca", "crt")).is_ok() && nix::unistd::geteuid().is_root();
-        Some(layout).filter(|_| self.root.is_some() || is_readable && !self.given.names_a_cluster())
+        (self.root.is_some() || is_readable && !self.given.names_a_cluster()).then_some(layout)
     }
 
     /// The flags, with the administrator's kubeconfig where this machine's cluster is meant.

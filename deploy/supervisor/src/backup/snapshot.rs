@@ -111,7 +111,7 @@ fn next_record(reader: &mut impl Read) -> io::Result<Option<Record>> {
 
 #[cfg(test)]
 mod tests {
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     use super::*;
 

@@ -37,7 +37,7 @@ pub(super) async fn keep(layout: &Layout, cluster: &Cluster, address: IpAddr) {
 /// Keeps the value of the annotation current. It is empty while no port is closed.
 async fn follow_host_ports(cluster: &Cluster, address: IpAddr, value: watch::Sender<String>) {
     let (mut generation, mut listed_generation, mut foreign_rules) = (None, None, None);
-    for poll in 0u64.. {
+    for poll in 0..u64::MAX {
         let now = dump::generation().ok();
         let mut is_due = poll % LEGACY_POLLS == 0 && firewall::has_legacy();
         // A chain's policy can change while its rules stay.
@@ -65,7 +65,7 @@ async fn repair(cluster: &Cluster, found: watch::Sender<String>) {
     let (mut generation, mut foreign_rules) = (None, None);
     let (mut of_nftables, mut of_legacy) = (Vec::new(), Vec::new());
     let mut tables = firewall::fingerprints(cluster);
-    for poll in 0u64.. {
+    for poll in 0..u64::MAX {
         if poll % RECHECK_POLLS == 0 && !of_nftables.is_empty() {
             (generation, foreign_rules) = (None, None);
         }

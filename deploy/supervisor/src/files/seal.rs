@@ -72,7 +72,7 @@ fn nonce(number: u64) -> Nonce {
 
 #[cfg(test)]
 mod tests {
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     use super::*;
 

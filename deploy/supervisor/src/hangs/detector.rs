@@ -128,7 +128,7 @@ const SILENT: &str = "it does not respond";
 mod tests {
     use rand::rngs::StdRng;
     use rand::seq::IndexedRandom as _;
-    use rand::{Rng as _, SeedableRng as _};
+    use rand::{RngExt as _, SeedableRng as _};
 
     use super::Activity::*;
     use super::*;

@@ -41,12 +41,11 @@ pub fn server(layout: &Layout) -> Result<ServerConfig> {
 
 /// Trusts the one CA of this hash.
 pub fn client(authority: &str) -> ClientConfig {
-    keelson_tls::provider();
     let authority = authority.to_owned();
     let verifier = verifier::checking(move |server| {
         let unknown = || rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer);
         let found = server.intermediates.iter().find(|other| fingerprint(other) == authority).ok_or_else(unknown)?;
         Bundle::new([found.clone().into_owned()]).undated().verify_server(&Presented { intermediates: &[], ..*server })
     });
-    ClientConfig::builder().dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth()
+    keelson_tls::client().dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth()
 }

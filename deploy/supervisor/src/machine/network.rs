@@ -2,10 +2,9 @@
 //!
 //! Every step checks before it acts, so it can be run again at any time.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::IpAddr;
 use std::path::Path;
 
-use futures::TryStreamExt;
 use ipnet::IpNet;
 use keelson_cli::{Error, Result};
 use keelson_formats::family::Family;
@@ -113,11 +112,7 @@ pub async fn remove_links(names: &[&str]) -> Result<()> {
 }
 
 pub(super) async fn remove_link(links: &Handle, name: &str) -> Result<()> {
-    let Some(index) = link(links, name).await? else { return Ok(()) };
-    match links.link().del(index).execute().await {
-        Err(rtnetlink::Error::NetlinkError(gone)) if gone.raw_code() == -nix::libc::ENODEV => Ok(()),
-        deleted => deleted.map_err(|error| Error::tried(format!("delete link {name}"), error)),
-    }
+    keelson_netlink::remove_link(links, name).await.map_err(|error| Error::tried(format!("delete link {name}"), error))
 }
 
 pub(super) fn remove_namespace(file: &Path) -> Result<()> {
@@ -150,19 +145,15 @@ pub(super) fn connect() -> Result<Handle> {
 
 /// A link's index by its name.
 async fn link(links: &Handle, name: &str) -> Result<Option<u32>> {
-    let mut found = links.link().get().match_name(name.to_owned()).execute();
-    match found.try_next().await {
-        Ok(message) => Ok(message.map(|message| message.header.index)),
-        Err(rtnetlink::Error::NetlinkError(error)) if error.raw_code() == -nix::libc::ENODEV => Ok(None),
-        Err(error) => Err(Error::tried(format!("look up link {name}"), error)),
-    }
+    let found = keelson_netlink::find_link(links, name).await;
+    Ok(found.map_err(|error| Error::tried(format!("look up link {name}"), error))?.map(|link| link.header.index))
 }
 
 async fn ensure_bridge(links: &Handle, cluster: &Cluster) -> Result<u32> {
     let name = cluster.bridge();
     if link(links, &name).await?.is_none() {
         // A fixed address: else the bridge takes that of a port, and changes it when ports come and go.
-        let message = LinkBridge::new(&name).address(vec![0x02, 0x6b, 0x65, 0x65, 0x6c, cluster.slot]).build();
+        let message = LinkBridge::new(&name).address(vec![0x02, 0x6b, 0x65, 0x65, 0x6c, cluster.slot]).up().build();
         let added = links.link().add(message).execute().await;
         added.map_err(|error| Error::tried(format!("make bridge {name}"), error))?;
     }
@@ -176,7 +167,7 @@ async fn ensure_bridge(links: &Handle, cluster: &Cluster) -> Result<u32> {
 }
 
 async fn set_up(links: &Handle, index: u32, name: &str) -> Result<()> {
-    let up = LinkUnspec::new_with_index(index).up().build();
+    let up = LinkUnspec::new_with_ifindex(index).up().build();
     links.link().set(up).execute().await.map_err(|error| Error::tried(format!("set {name} up"), error))
 }
 
@@ -187,8 +178,7 @@ fn prepare_link(name: &str, family: Family) -> Result<()> {
 }
 
 async fn addresses(links: &Handle, index: u32) -> Result<Vec<AddressMessage>> {
-    let listed = links.address().get().set_link_index_filter(index).execute().try_collect().await;
-    listed.map_err(|error| Error::tried("list addresses", error))
+    keelson_netlink::addresses(links, index).await.map_err(|error| Error::tried("list addresses", error))
 }
 
 async fn ensure_address(links: &Handle, index: u32, network: IpNet) -> Result<()> {
@@ -196,9 +186,9 @@ async fn ensure_address(links: &Handle, index: u32, network: IpNet) -> Result<()
     if addresses(links, index).await?.iter().any(|it| it.attributes.contains(&AddressAttribute::Address(address))) {
         return Ok(());
     }
-    let mut request = links.address().add(index, address, network.prefix_len());
+    let mut request = links.address().add_ip(index, address, network.prefix_len());
     if address.is_ipv6() {
-        request.message_mut().header.flags = AddressHeaderFlags::Nodad;
+        request.message_mut().header.flags = AddressHeaderFlags::NoDad;
     }
     request.execute().await.map_err(|error| Error::tried(format!("give {address} to a link"), error))
 }
@@ -247,11 +237,11 @@ async fn ensure_node_link(links: &Handle, cluster: &Cluster, index: usize, bridg
     links.link().add(pair).execute().await.map_err(failed)?;
     let outer_index = link(links, &name).await?.ok_or_else(|| Error::new(format!("link {name} vanished")))?;
     let inner_index = link(links, &inner).await?.ok_or_else(|| Error::new(format!("link {inner} vanished")))?;
-    let up = LinkUnspec::new_with_index(outer_index).controller(bridge).up().build();
+    let up = LinkUnspec::new_with_ifindex(outer_index).controller(bridge).up().build();
     links.link().set(up).execute().await.map_err(failed)?;
     let path = namespace_file(namespace);
     let file = std::fs::File::open(&path).map_err(|error| Error::file("open", &path, error))?;
-    let mut moved = LinkUnspec::new_with_index(inner_index).build();
+    let mut moved = LinkUnspec::new_with_ifindex(inner_index).build();
     moved.attributes.push(LinkAttribute::NetNsFd(std::os::fd::AsRawFd::as_raw_fd(&file)));
     moved.attributes.push(LinkAttribute::IfName("eth0".to_owned()));
     links.link().set(moved).execute().await.map_err(failed)
@@ -269,11 +259,8 @@ async fn configure_node(addresses: PerFamily<IpNet>, gateways: PerFamily<IpAddr>
     set_up(&links, uplink, "eth0").await?;
     for (address, gateway) in addresses.iter().zip(gateways.iter()) {
         ensure_address(&links, uplink, address).await?;
-        let route = match gateway {
-            IpAddr::V4(gateway) => RouteMessageBuilder::<Ipv4Addr>::new().gateway(gateway).build(),
-            IpAddr::V6(gateway) => RouteMessageBuilder::<Ipv6Addr>::new().gateway(gateway).build(),
-        };
-        let added = links.route().add(route).replace().execute().await;
+        let route = RouteMessageBuilder::<IpAddr>::new_static().gateway(gateway).build();
+        let added = links.route().replace(route).execute().await;
         added.map_err(|error| Error::tried("set the default route", error))?;
     }
     addresses.families().iter().try_for_each(forwarding::enable)

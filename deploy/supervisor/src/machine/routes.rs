@@ -1,12 +1,11 @@
 //! The machine's routes: the networks that it uses apart from Keelson, and the routes that its node's agent has made.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::IpAddr;
 
-use futures::TryStreamExt;
 use ipnet::IpNet;
 use keelson_cli::{Error, Result};
 use netlink_packet_route::route::{RouteAddress, RouteAttribute, RouteFlags, RouteMessage, RouteProtocol};
-use rtnetlink::{Handle, RouteMessageBuilder};
+use rtnetlink::Handle;
 
 use crate::cluster::Route;
 
@@ -21,7 +20,7 @@ pub fn routes() -> Result<Vec<Route>> {
         tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
             let (connection, handle, _) = rtnetlink::new_connection()?;
             keelson_process::spawn(connection);
-            list(&handle).await.map_err(std::io::Error::other)
+            keelson_netlink::routes(&handle).await.map_err(std::io::Error::other)
         })
     };
     let messages = std::thread::spawn(dump).join().expect("nothing in there panics");
@@ -29,25 +28,15 @@ pub fn routes() -> Result<Vec<Route>> {
     Ok(messages.iter().filter_map(foreign).collect())
 }
 
-async fn list(handle: &Handle) -> Result<Vec<RouteMessage>, rtnetlink::Error> {
-    let mut all = Vec::new();
-    for family in [RouteMessageBuilder::<Ipv4Addr>::new().build(), RouteMessageBuilder::<Ipv6Addr>::new().build()] {
-        all.extend(handle.route().get(family).execute().try_collect::<Vec<_>>().await?);
-    }
-    Ok(all)
-}
-
 /// Those to nodes on the same link go by the machine's own interface, so no link that is removed takes them along.
 pub(super) async fn remove(handle: &Handle, protocol: RouteProtocol) -> Result<()> {
     let failed = |error| Error::tried("remove the routes to the pods of other nodes", error);
-    for mut route in list(handle).await.map_err(failed)?.into_iter().filter(|it| it.header.protocol == protocol) {
+    let routes = keelson_netlink::routes(handle).await.map_err(failed)?;
+    for mut route in routes.into_iter().filter(|it| it.header.protocol == protocol) {
         // The kernel reports flags, such as that of a link without carrier, which it does not take back.
         route.header.flags = RouteFlags::empty();
         route.attributes.retain(|it| matches!(it, RouteAttribute::Destination(_) | RouteAttribute::Table(_)));
-        match handle.route().del(route).execute().await {
-            Err(rtnetlink::Error::NetlinkError(gone)) if gone.raw_code() == -nix::libc::ESRCH => {}
-            removed => removed.map_err(failed)?,
-        }
+        keelson_netlink::tolerate(&[nix::libc::ESRCH], handle.route().del(route).execute().await).map_err(failed)?;
     }
     Ok(())
 }

@@ -1,11 +1,10 @@
 //! Removes what a tunnel process has left in the kernel. The process itself never does, so that its end exposes no traffic.
 
-use futures::TryStreamExt as _;
 use keelson_cli::{Error, Result};
 use keelson_mesh::{DEVICE, ROUTING_ID};
 use keelson_nftables::{Batch, Table};
-use netlink_packet_route::rule::{RuleAttribute, RuleMessage};
-use rtnetlink::IpVersion;
+use netlink_packet_route::AddressFamily;
+use netlink_packet_route::rule::RuleAttribute;
 
 use super::network::{connect, remove_link, within};
 use super::routes;
@@ -35,8 +34,9 @@ async fn remove_here(pods: Vec<ipnet::IpNet>) -> Result<()> {
     routes::remove(&links, routes::OF_WIREGUARD).await?;
     for range in pods {
         let failed = |error| Error::tried("remove the tunnel's routing rule", error);
-        let version = if range.addr().is_ipv4() { IpVersion::V4 } else { IpVersion::V6 };
-        let mut rules: Vec<RuleMessage> = links.rule().get(version).execute().try_collect().await.map_err(failed)?;
+        let family = if range.addr().is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 };
+        let mut rules =
+            keelson_netlink::dump(|| links.rule().dump().match_family(family).execute()).await.map_err(failed)?;
         rules.retain(|rule| {
             rule.header.table == ROUTING_ID && rule.attributes.contains(&RuleAttribute::Priority(ROUTING_ID.into()))
         });

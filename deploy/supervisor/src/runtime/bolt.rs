@@ -175,7 +175,7 @@ mod tests {
     use std::process::{Command, Stdio};
 
     use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     use super::*;
 

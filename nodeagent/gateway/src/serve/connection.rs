@@ -1,6 +1,5 @@
 //! One client's connection: TLS, then HTTP/1.1 or HTTP/2, under timeouts.
 
-use std::convert::Infallible;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::pin;
@@ -131,7 +130,7 @@ async fn converse(peer: &Arc<Peer>, stream: Box<dyn Stream>) {
     let service = service_fn(move |request| {
         // Not inside the future, which is never polled for a stream that was reset at once.
         let record = Record::begin(own.clone(), &request);
-        Box::pin(async move { Ok::<_, Infallible>(request::respond(request, record).await) })
+        Box::pin(async move { Ok::<_, !>(request::respond(request, record).await) })
     });
     let stream = Escaping::new(stream, peer.requests.clone());
     let mut connection = pin!(HTTP.serve_connection_with_upgrades(TokioIo::new(stream), service));

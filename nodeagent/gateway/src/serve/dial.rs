@@ -8,7 +8,6 @@ use ipnet::IpNet;
 use keelson_mesh::carried;
 use keelson_process::identity::verifier;
 use parking_lot::Mutex;
-use rustls::ClientConfig;
 use rustls::client::Resumption;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::pki_types::ServerName;
@@ -81,7 +80,7 @@ pub async fn encrypt(
 /// For HTTP/1.1, and for HTTP/2.
 pub fn connectors(verifier: &Arc<dyn ServerCertVerifier>, resumption: &Resumption) -> [TlsConnector; 2] {
     ["http/1.1", "h2"].map(|protocol| {
-        let builder = ClientConfig::builder().dangerous().with_custom_certificate_verifier(verifier.clone());
+        let builder = keelson_tls::client().dangerous().with_custom_certificate_verifier(verifier.clone());
         let mut configuration = builder.with_no_client_auth();
         (configuration.alpn_protocols, configuration.resumption) = (vec![protocol.into()], resumption.clone());
         TlsConnector::from(Arc::new(configuration))

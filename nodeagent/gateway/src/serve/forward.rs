@@ -1,6 +1,5 @@
 //! Sends a request to an endpoint, and to another one if that is safe.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -201,7 +200,7 @@ fn why_not_connected(error: Option<std::io::Error>) -> Failure {
 }
 
 /// Makes a connection from the pool fail about as soon as a new one would, if the endpoint's machine is gone.
-async fn expect_acknowledgement(socket: &Handle, within: Duration, is_late: &mut bool) -> Infallible {
+async fn expect_acknowledgement(socket: &Handle, within: Duration, is_late: &mut bool) -> ! {
     sleep(LATE).await;
     *is_late = true;
     // Not for longer, or one lost keepalive probe would end a long poll.

@@ -241,6 +241,7 @@ impl Lease {
     }
 
     /// The error has the request if nothing of it was sent.
+    #[expect(clippy::result_large_err, reason = "it is the error of hyper, and is matched at once")]
     pub async fn send(
         &mut self,
         request: Request<Upload>,

@@ -15,7 +15,6 @@ mod stopping;
 mod tenants;
 mod vouching;
 
-use std::convert::Infallible;
 use std::net::{Ipv4Addr, SocketAddr};
 
 use base64::Engine as _;
@@ -159,8 +158,7 @@ async fn serve_echo(stream: Box<dyn dial::Stream>, own: SocketAddr, client: Sock
             "own": own, "client": client });
         let trailers =
             HeaderMap::from_iter([(http::HeaderName::from_static("grpc-status"), http::HeaderValue::from(0))]);
-        let trailers =
-            std::future::ready((parts.version == http::Version::HTTP_2).then_some(Ok::<_, Infallible>(trailers)));
+        let trailers = std::future::ready((parts.version == http::Version::HTTP_2).then_some(Ok::<_, !>(trailers)));
         Ok::<_, hyper::Error>(Response::new(Full::new(Bytes::from(seen.to_string())).with_trailers(trailers)))
     });
     let _ = hyper_util::server::conn::auto::Builder::new(TokioExecutor::new())

@@ -28,7 +28,7 @@ const LARGE_KEY: usize = 450;
 /// Each handshake has a copy with its certificate. They share the cache of sessions.
 static CONFIGURATION: LazyLock<ServerConfig> = LazyLock::new(|| {
     let none = Arc::new(ResolvesServerCertUsingSni::new());
-    let mut configuration = ServerConfig::builder().with_no_client_auth().with_cert_resolver(none);
+    let mut configuration = keelson_tls::server().with_no_client_auth().with_cert_resolver(none);
     configuration.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec(), b"http/1.0".to_vec()];
     configuration
 });
@@ -110,7 +110,7 @@ pub async fn accept(server: &Server, mut stream: TcpStream, destination: SocketA
 
 /// It resumes no session, or a client that once came without a certificate would not be asked again.
 fn with_client_auth(asking: Asking) -> ServerConfig {
-    let builder = ServerConfig::builder().with_client_cert_verifier(Arc::new(asking));
+    let builder = keelson_tls::server().with_client_cert_verifier(Arc::new(asking));
     let mut configuration = builder.with_cert_resolver(CONFIGURATION.cert_resolver.clone());
     configuration.alpn_protocols.clone_from(&CONFIGURATION.alpn_protocols);
     (configuration.session_storage, configuration.send_tls13_tickets) = (Arc::new(NoServerSessionStorage {}), 0);

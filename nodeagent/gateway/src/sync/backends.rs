@@ -1,7 +1,6 @@
 //! Keeps the endpoints of the table's backends current. A change of one Service touches only that Service.
 
 use std::collections::{HashMap, HashSet};
-use std::convert::Infallible;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -51,7 +50,7 @@ pub struct Backends {
     _policies: Watch<Policy>,
     /// Terminating pods wait for it, for as long as `acknowledging` runs.
     acknowledger: Acknowledger,
-    acknowledging: JoinHandle<Infallible>,
+    acknowledging: JoinHandle<!>,
     /// The highest of the EndpointSlices that are in force.
     revision: i64,
     /// None while no backend is named by host.

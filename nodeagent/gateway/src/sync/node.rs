@@ -101,7 +101,7 @@ impl OwnNode {
 async fn add_to_loopback(address: IpAddr) -> Result<(), rtnetlink::Error> {
     let (connection, links, _) = rtnetlink::new_connection().map_err(|_| rtnetlink::Error::RequestFailed)?;
     let connection = keelson_process::spawn(connection);
-    let added = links.address().add(LOOPBACK, address, IpNet::from(address).prefix_len()).replace().execute().await;
+    let added = links.address().replace_ip(LOOPBACK, address, IpNet::from(address).prefix_len()).execute().await;
     connection.abort();
     added
 }

@@ -1,6 +1,5 @@
 //! The client against small registries on loopback that behave as real ones have been seen to.
 
-use std::convert::Infallible;
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -61,7 +60,7 @@ async fn serve(
                 async move {
                     let (head, body) = request.into_parts();
                     let body = body.collect().await.expect("a body").to_bytes();
-                    Ok::<_, Infallible>(respond(&head, &String::from_utf8_lossy(&body)))
+                    Ok::<_, !>(respond(&head, &String::from_utf8_lossy(&body)))
                 }
             });
             tokio::spawn(hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), service));

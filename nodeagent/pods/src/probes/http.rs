@@ -184,7 +184,7 @@ where
 
 /// A probe asks whether the container responds, not who it is.
 static UNVERIFIED: LazyLock<Arc<ClientConfig>> = LazyLock::new(|| {
-    let builder = ClientConfig::builder().dangerous().with_custom_certificate_verifier(verifier::any_certificate());
+    let builder = keelson_tls::client().dangerous().with_custom_certificate_verifier(verifier::any_certificate());
     Arc::new(builder.with_no_client_auth())
 });
 

@@ -2,9 +2,10 @@
 
 use std::net::IpAddr;
 
-use futures::TryStreamExt;
+use ipnet::IpNet;
+use keelson_netlink::tolerate;
 use rtnetlink::Error;
-use rtnetlink::packet_route::address::{AddressAttribute, AddressHeaderFlags, CacheInfo};
+use rtnetlink::packet_route::address::{AddressAttribute, AddressCacheInfo, AddressHeaderFlags};
 
 /// The kernel numbers `lo` so in every network namespace.
 const LOOPBACK: u32 = 1;
@@ -13,29 +14,24 @@ const LOOPBACK: u32 = 1;
 pub async fn ensure(address: IpAddr) -> Result<(), Error> {
     let (connection, links, _) = rtnetlink::new_connection().map_err(|_| Error::RequestFailed)?;
     let connection = keelson_process::spawn(connection);
-    let whole = if address.is_ipv4() { 32 } else { 128 };
-    let mut request = links.address().add(LOOPBACK, address, whole);
+    let mut request = links.address().add_ip(LOOPBACK, address, IpNet::from(address).prefix_len());
     if address.is_ipv6() {
         // Usable at once, and deprecated: every node has the address, so none may choose it as the source of its own traffic.
-        let mut lifetimes = CacheInfo::default();
+        let mut lifetimes = AddressCacheInfo::default();
         (lifetimes.ifa_preferred, lifetimes.ifa_valid) = (0, u32::MAX);
-        request.message_mut().header.flags = AddressHeaderFlags::Nodad;
+        request.message_mut().header.flags = AddressHeaderFlags::NoDad;
         request.message_mut().attributes.push(AddressAttribute::CacheInfo(lifetimes));
     }
     let added = request.execute().await;
     connection.abort();
-    match added {
-        Err(Error::NetlinkError(there)) if there.raw_code() == -nix::libc::EEXIST => Ok(()),
-        added => added,
-    }
+    tolerate(&[nix::libc::EEXIST], added).map(drop)
 }
 
 /// Takes the address from the node if it has it.
 pub async fn remove(address: IpAddr) -> Result<(), Error> {
     let (connection, links, _) = rtnetlink::new_connection().map_err(|_| Error::RequestFailed)?;
     let connection = keelson_process::spawn(connection);
-    let found = links.address().get().set_link_index_filter(LOOPBACK).set_address_filter(address).execute();
-    let removed = found.try_for_each(|message| links.address().del(message).execute()).await;
+    let removed = links.address().del_ip(LOOPBACK, address, IpNet::from(address).prefix_len()).execute().await;
     connection.abort();
-    removed
+    tolerate(&[nix::libc::EADDRNOTAVAIL], removed).map(drop)
 }

@@ -21,7 +21,7 @@ pub fn packet(name: &str, kind: RecordType, size: Option<u16>) -> Vec<u8> {
     let name = Name::new(name).expect("a name");
     let kind = QTYPE::try_from(u16::from(kind)).expect("a type that the library knows");
     packet.questions.push(simple_dns::Question::new(name, kind, CLASS::IN.into(), false));
-    *packet.opt_mut() = size.map(|udp_packet_size| OPT { opt_codes: vec![], udp_packet_size, version: 0 });
+    *packet.opt_mut() = size.map(|udp_packet_size| OPT { opt_codes: vec![], udp_packet_size, version: 0, flags: 0 });
     packet.build_bytes_vec_compressed().expect("a packet")
 }
 
@@ -92,7 +92,7 @@ fn packets_without_a_question_are_refused_or_ignored() {
     }
     long.extend_from_slice(&[0, 0, 1, 0, 1]);
     let malformed = (Unreadable::Code(ResponseCode::FormErr), RCODE::FormatError);
-    let silence = (Unreadable::Silence, RCODE::Reserved);
+    let silence = (Unreadable::Silence, RCODE::NoError);
     let table = [
         (Vec::new(), silence),
         (good[..11].to_vec(), silence),

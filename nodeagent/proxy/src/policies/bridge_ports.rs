@@ -7,7 +7,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use futures::TryStreamExt as _;
 use keelson_nftables::dump::{Fingerprint, fingerprint};
 use keelson_nftables::fields::{Field, icmp, ip6, meta};
 use keelson_nftables::{
@@ -38,10 +37,9 @@ pub async fn read() -> Result<Ports, rtnetlink::Error> {
         return Ok(Ports::new());
     }
     let (connection, netlink, _) = rtnetlink::new_connection().map_err(|_| rtnetlink::Error::RequestFailed)?;
-    let ports = netlink.link().get().execute().try_filter_map(async |link| Ok(port(link))).try_collect();
     tokio::select! {
-        ports = ports => ports,
-        () = connection => Err(rtnetlink::Error::RequestFailed),
+        links = keelson_netlink::links(&netlink) => Ok(links?.into_iter().filter_map(port).collect()),
+        _ = connection => Err(rtnetlink::Error::RequestFailed),
     }
 }
 

@@ -1,7 +1,6 @@
 //! healthCheckNodePort: load balancers ask each node whether it has endpoints of a Service with externalTrafficPolicy Local.
 
 use std::collections::HashMap;
-use std::convert::Infallible;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -122,7 +121,7 @@ impl Responder {
         let own = stream.local_addr().map_or(Ipv4Addr::UNSPECIFIED.into(), |own| own.ip());
         let service = service_fn(|_| {
             let response = self.respond(own);
-            async move { Ok::<_, Infallible>(response) }
+            async move { Ok::<_, !>(response) }
         });
         let mut http = http1::Builder::new();
         // Go's way to write them; some balancers compare.

@@ -1,6 +1,5 @@
 //! A gRPC server on a socket in the file system.
 
-use std::convert::Infallible;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -71,8 +70,8 @@ pub fn decode<M: Message + Default>(request: Bytes) -> Result<M, Status> {
 
 async fn serve_connection(stream: UnixStream, responder: Responder) {
     let (from_client, to_client) = stream.into_split();
-    let (relayed, to_server) = tokio::io::simplex(MAX_REQUEST);
-    let service = hyper::service::service_fn(move |request| responder(request).map(Ok::<_, Infallible>));
+    let (to_server, relayed) = tokio_util::io::simplex::new(MAX_REQUEST);
+    let service = hyper::service::service_fn(move |request| responder(request).map(Ok::<_, !>));
     let mut builder = http2::Builder::new(TokioExecutor::new());
     let transport = TokioIo::new(tokio::io::join(relayed, to_client));
     let connection = builder.max_concurrent_streams(MAX_STREAMS).serve_connection(transport, service);
@@ -99,7 +98,7 @@ pub async fn respond(request: Request<Incoming>, handler: Handler) -> Response<B
 pub fn stream(messages: impl Stream<Item = Vec<u8>> + Send + 'static) -> Response<Body> {
     let frames = messages.map(|message| {
         let frame = [&[0][..], &(message.len() as u32).to_be_bytes(), &message].concat();
-        Ok::<_, Infallible>(Frame::data(Bytes::from(frame)))
+        Ok::<_, !>(Frame::data(Bytes::from(frame)))
     });
     let trailers = HeaderMap::from_iter([(Status::GRPC_STATUS, 0.into())]);
     let body = StreamBody::new(frames).with_trailers(std::future::ready(Some(Ok(trailers))));

@@ -17,5 +17,5 @@ pub fn failed(action: String) -> impl FnOnce(rtnetlink::Error) -> Error {
 /// There is no such link, route or address (any more).
 pub fn is_missing(error: &rtnetlink::Error) -> bool {
     let missing = [libc::ESRCH, libc::ENODEV, libc::ENOENT];
-    matches!(error, rtnetlink::Error::NetlinkError(message) if missing.contains(&-message.raw_code()))
+    matches!(error, rtnetlink::Error::NetlinkError(message) if missing.contains(&-message.code))
 }

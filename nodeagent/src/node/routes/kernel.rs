@@ -1,13 +1,13 @@
 //! Routes and the tunnel's device in the kernel.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::IpAddr;
 
 use futures::TryStreamExt as _;
 use ipnet::IpNet;
 use netlink_packet_route::address::AddressAttribute;
 use netlink_packet_route::link::LinkAttribute;
 use netlink_packet_route::route::{
-    RouteAddress, RouteAttribute, RouteIp6Tunnel, RouteIp6TunnelFlags, RouteIpTunnel, RouteLwEnCapType,
+    RouteAddress, RouteAttribute, RouteIp6Tunnel, RouteIpTunnel, RouteIpTunnelFlags, RouteLwEncapType,
     RouteLwTunnelEncap, RouteMessage, RouteProtocol, RouteScope,
 };
 use rtnetlink::{Handle, RouteMessageBuilder};
@@ -38,21 +38,19 @@ impl Kernel {
 
     /// Reads the routes that are there: those of an earlier agent, or what somebody has left of ours.
     pub async fn read(&mut self) -> Result<(), Error> {
-        self.current.clear();
-        for filter in [RouteMessageBuilder::<Ipv4Addr>::new().build(), RouteMessageBuilder::<Ipv6Addr>::new().build()] {
-            let mut routes = Box::pin(self.handle.route().get(filter).execute());
-            while let Some(route) = routes.try_next().await.map_err(failed("read the routes".to_owned()))? {
-                self.current.extend(ours(&route));
-            }
-        }
+        self.current = self.routes().await?.iter().filter_map(ours).collect();
         Ok(())
+    }
+
+    async fn routes(&self) -> Result<Vec<RouteMessage>, Error> {
+        keelson_netlink::routes(&self.handle).await.map_err(failed("read the routes".to_owned()))
     }
 
     /// The interface that has the address; `None` if none has.
     pub async fn uplink(&self, own: IpAddr) -> Result<Option<Uplink>, Error> {
-        let mut addresses = Box::pin(self.handle.address().get().execute());
+        let addresses = keelson_netlink::dump(|| self.handle.address().dump().execute()).await;
         let mut found = None;
-        while let Some(message) = addresses.try_next().await.map_err(failed("read the addresses".to_owned()))? {
+        for message in addresses.map_err(failed("read the addresses".to_owned()))? {
             let is_own = |attribute: &AddressAttribute| matches!(attribute, AddressAttribute::Local(ip) | AddressAttribute::Address(ip) if *ip == own);
             if found.is_none() && message.attributes.iter().any(is_own) {
                 found = Some((message.header.index, message.header.prefix_len));
@@ -60,7 +58,7 @@ impl Kernel {
         }
         let Some((index, length)) = found else { return Ok(None) };
         let length = if length == 128 { self.on_link_prefix(index, own).await? } else { length };
-        let link = self.handle.link().get().match_index(index).execute().try_next().await;
+        let link = self.handle.link().dump().match_ifindex(index).execute().try_next().await;
         let link = link.map_err(failed("look up the node's interface".to_owned()))?;
         let mtu = link.iter().flat_map(|link| &link.attributes).find_map(|attribute| match attribute {
             LinkAttribute::Mtu(mtu) => Some(*mtu),
@@ -71,9 +69,8 @@ impl Kernel {
 
     /// DHCPv6 gives addresses without a prefix. Which are on the link is said by the router, and shows in the routes.
     async fn on_link_prefix(&self, index: u32, own: IpAddr) -> Result<u8, Error> {
-        let mut routes = Box::pin(self.handle.route().get(RouteMessageBuilder::<Ipv6Addr>::new().build()).execute());
         let mut shortest = 128;
-        while let Some(route) = routes.try_next().await.map_err(failed("read the routes".to_owned()))? {
+        for route in self.routes().await? {
             let length = route.header.destination_prefix_length;
             let is_around = |attribute: &RouteAttribute| match attribute {
                 RouteAttribute::Destination(start) => {
@@ -129,7 +126,7 @@ impl Kernel {
     async fn change_one(&mut self, subnet: IpNet, wanted: Option<Way>) -> Result<(), Error> {
         match (self.current.get(&subnet).copied(), wanted) {
             (present, Some(way)) if present != wanted => {
-                let set = self.handle.route().add(message(subnet, way, self.tunnel)).replace().execute().await;
+                let set = self.handle.route().replace(message(subnet, way, self.tunnel)).execute().await;
                 set.map_err(failed(describe("set the route to", subnet, way)))?;
                 self.current.insert(subnet, way);
             }
@@ -154,17 +151,8 @@ fn describe(action: &str, subnet: IpNet, way: Way) -> String {
 
 /// What tells one of our routes from the others.
 fn destination(subnet: IpNet) -> RouteMessage {
-    match subnet {
-        IpNet::V4(subnet) => RouteMessageBuilder::<Ipv4Addr>::new()
-            .destination_prefix(subnet.network(), subnet.prefix_len())
-            .scope(RouteScope::NoWhere)
-            .protocol(PROTOCOL)
-            .build(),
-        IpNet::V6(subnet) => RouteMessageBuilder::<Ipv6Addr>::new()
-            .destination_prefix(subnet.network(), subnet.prefix_len())
-            .protocol(PROTOCOL)
-            .build(),
-    }
+    let route = RouteMessageBuilder::<IpAddr>::new_static().destination_prefix(subnet.network(), subnet.prefix_len());
+    route.scope(RouteScope::Nowhere).protocol(PROTOCOL).build()
 }
 
 pub(super) fn message(subnet: IpNet, way: Way, device: Option<u32>) -> RouteMessage {
@@ -175,19 +163,19 @@ pub(super) fn message(subnet: IpNet, way: Way, device: Option<u32>) -> RouteMess
         Way::Tunnel(ip) => {
             let (kind, encapsulation) = match ip {
                 IpAddr::V4(ip) => (
-                    RouteLwEnCapType::Ip,
+                    RouteLwEncapType::Ip,
                     vec![
                         RouteLwTunnelEncap::Ip(RouteIpTunnel::Id(tunnel::NETWORK_ID)),
                         RouteLwTunnelEncap::Ip(RouteIpTunnel::Destination(ip)),
                     ],
                 ),
                 IpAddr::V6(ip) => (
-                    RouteLwEnCapType::Ip6,
+                    RouteLwEncapType::Ip6,
                     vec![
                         RouteLwTunnelEncap::Ip6(RouteIp6Tunnel::Id(tunnel::NETWORK_ID)),
                         RouteLwTunnelEncap::Ip6(RouteIp6Tunnel::Destination(ip)),
                         // Over IPv6, UDP without a checksum is dropped.
-                        RouteLwTunnelEncap::Ip6(RouteIp6Tunnel::Flags(RouteIp6TunnelFlags::Checksum)),
+                        RouteLwTunnelEncap::Ip6(RouteIp6Tunnel::Flags(RouteIpTunnelFlags::Checksum)),
                     ],
                 ),
             };

@@ -1,14 +1,13 @@
 //! Hearing of it when somebody changes links, addresses or routes.
 
 use futures::StreamExt as _;
-use futures::channel::mpsc::UnboundedReceiver;
 use ipnet::IpNet;
 use netlink_packet_route::RouteNetlinkMessage;
 use netlink_packet_route::address::AddressHeaderFlags;
 use netlink_packet_route::link::{LinkAttribute, LinkMessage};
 use rtnetlink::MulticastGroup;
-use rtnetlink::packet_core::{NetlinkMessage, NetlinkPayload};
-use rtnetlink::sys::SocketAddr;
+use rtnetlink::packet_core::NetlinkPayload;
+use rtnetlink::proto::NetlinkUnsolicitedStream;
 
 use super::kernel::{PROTOCOL, ours};
 use super::{Uplink, tunnel};
@@ -22,7 +21,7 @@ const GROUPS: [MulticastGroup; 5] = [
 ];
 
 pub struct Notices {
-    messages: UnboundedReceiver<(NetlinkMessage<RouteNetlinkMessage>, SocketAddr)>,
+    messages: NetlinkUnsolicitedStream<RouteNetlinkMessage>,
 }
 
 impl Notices {
@@ -36,9 +35,9 @@ impl Notices {
     /// Returns when the ways to other nodes may no longer be as they were made; false when nothing more will be heard. It can be
     /// given up and called again. The removal of a route to a subnet that `is_routed` denies is the agent's own doing.
     pub(crate) async fn disturbed_on(&mut self, uplinks: &[Uplink], is_routed: impl Fn(&IpNet) -> bool) -> bool {
-        while let Some((message, _)) = self.messages.next().await {
-            match message.payload {
-                NetlinkPayload::InnerMessage(change) if !matters(&change, uplinks, &is_routed) => {}
+        while let Some(notice) = self.messages.next().await {
+            match notice.map(|(message, _)| message.payload) {
+                Ok(NetlinkPayload::InnerMessage(change)) if !matters(&change, uplinks, &is_routed) => {}
                 // Also where some were lost: who knows what they said.
                 _ => return true,
             }

@@ -2,14 +2,13 @@
 
 use std::net::IpAddr;
 
-use futures::TryStreamExt as _;
 use ipnet::IpNet;
 use netlink_packet_route::address::AddressAttribute;
-use netlink_packet_route::link::{InfoVxlan, LinkAttribute, LinkFlags, LinkMessage};
+use netlink_packet_route::link::{LinkAttribute, LinkFlags, LinkMessage};
 use rtnetlink::{Handle, LinkUnspec, LinkVxlan};
 
 use super::Uplink;
-use super::error::{Error, failed, is_missing};
+use super::error::{Error, failed};
 
 pub const NAME: &str = keelson_mesh::VXLAN_DEVICE;
 /// Of VXLAN-GPE by IANA; other network plugins use other forms, on other ports.
@@ -23,13 +22,7 @@ pub async fn ensure(links: &Handle, uplink: &Uplink, subnets: &[IpNet]) -> Resul
     let mtu = uplink.tunnel_mtu();
     let mut found = find(links).await?;
     if found.is_none() {
-        let device = LinkVxlan::new(NAME, 0)
-            .learning(false)
-            .collect_metadata(true)
-            .port(PORT)
-            .append_info_data(InfoVxlan::Gpe)
-            .mtu(mtu)
-            .build();
+        let device = LinkVxlan::new(NAME, 0).learning(false).collect_metadata(true).port(PORT).gpe().mtu(mtu).build();
         links.link().add(device).execute().await.map_err(failed(format!("make the link {NAME}")))?;
         found = find(links).await?;
     }
@@ -37,7 +30,7 @@ pub async fn ensure(links: &Handle, uplink: &Uplink, subnets: &[IpNet]) -> Resul
     let index = device.header.index;
     let is_up = device.header.flags.contains(LinkFlags::Up);
     if !is_up || !device.attributes.contains(&LinkAttribute::Mtu(mtu)) {
-        let changed = LinkUnspec::new_with_index(index).mtu(mtu).up().build();
+        let changed = LinkUnspec::new_with_ifindex(index).mtu(mtu).up().build();
         links.link().set(changed).execute().await.map_err(failed(format!("set the link {NAME} up")))?;
     }
     set_addresses(links, index, subnets).await?;
@@ -46,24 +39,17 @@ pub async fn ensure(links: &Handle, uplink: &Uplink, subnets: &[IpNet]) -> Resul
 
 /// Its routes go with it. One that is not there is no error.
 pub async fn remove(links: &Handle) -> Result<(), Error> {
-    let Some(device) = find(links).await? else { return Ok(()) };
-    match links.link().del(device.header.index).execute().await {
-        Err(error) if !is_missing(&error) => Err(failed(format!("remove the link {NAME}"))(error)),
-        _ => Ok(()),
-    }
+    keelson_netlink::remove_link(links, NAME).await.map_err(failed(format!("remove the link {NAME}")))
 }
 
 async fn find(links: &Handle) -> Result<Option<LinkMessage>, Error> {
-    match links.link().get().match_name(NAME).execute().try_next().await {
-        Err(error) if !is_missing(&error) => Err(failed(format!("look up the link {NAME}"))(error)),
-        found => Ok(found.ok().flatten()),
-    }
+    keelson_netlink::find_link(links, NAME).await.map_err(failed(format!("look up the link {NAME}")))
 }
 
 async fn set_addresses(links: &Handle, index: u32, subnets: &[IpNet]) -> Result<(), Error> {
     let mut missing: Vec<IpAddr> = subnets.iter().map(keelson_mesh::device_address).collect();
-    let mut addresses = Box::pin(links.address().get().set_link_index_filter(index).execute());
-    while let Some(message) = addresses.try_next().await.map_err(failed(format!("read the addresses of {NAME}")))? {
+    let addresses = keelson_netlink::addresses(links, index).await;
+    for message in addresses.map_err(failed(format!("read the addresses of {NAME}")))? {
         let ip = message.attributes.iter().find_map(|attribute| match attribute {
             AddressAttribute::Address(ip) => Some(*ip),
             _ => None,
@@ -84,7 +70,7 @@ async fn set_addresses(links: &Handle, index: u32, subnets: &[IpNet]) -> Result<
             let _ = keelson_files::overwrite(format!("/proc/sys/net/ipv6/conf/{NAME}/disable_ipv6"), "0");
         }
         let longest = if ip.is_ipv4() { 32 } else { 128 };
-        links.address().add(index, ip, longest).execute().await.map_err(failed(format!("give {ip} to {NAME}")))?;
+        links.address().add_ip(index, ip, longest).execute().await.map_err(failed(format!("give {ip} to {NAME}")))?;
     }
     Ok(())
 }

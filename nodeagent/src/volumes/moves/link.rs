@@ -1,6 +1,5 @@
 //! The connection on which a volume leaves: mutual TLS to the target's agent, at a rate that all moves of this node share.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -46,7 +45,7 @@ impl Uplink {
         sender: UnixStream,
         target: &Node,
         metadata: [&str; 2],
-    ) -> Result<Infallible, BoxError> {
+    ) -> Result<!, BoxError> {
         let mut client = MovesClient::new(self.connect(target).await?);
         let ((output, mut input), uplink) = (sender.into_split(), self.clone());
         let mut request = tonic::Request::new(async_stream::stream! {

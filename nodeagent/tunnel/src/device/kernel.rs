@@ -7,8 +7,10 @@ use futures::TryStreamExt as _;
 use genetlink::GenetlinkHandle;
 use ipnet::IpNet;
 use keelson_mesh::{DEVICE, PORT, PublicKey};
+use keelson_netlink::{find_link, tolerate};
 use keelson_process::BoxError;
 use keelson_process::supervision::vital;
+use netlink_packet_core_generic::{NLM_F_ACK, NLM_F_DUMP, NLM_F_REQUEST, NetlinkMessage, NetlinkPayload};
 use netlink_packet_generic::GenlMessage;
 use netlink_packet_route::link::{InfoKind, LinkAttribute, LinkInfo};
 use netlink_packet_wireguard::{
@@ -17,11 +19,9 @@ use netlink_packet_wireguard::{
     WireguardPeerAttribute as PeerAttribute, WireguardPeerFlags as PeerFlags,
 };
 use rtnetlink::LinkWireguard;
-use rtnetlink::packet_core::{NLM_F_ACK, NLM_F_DUMP, NLM_F_REQUEST, NetlinkMessage, NetlinkPayload};
 
 use super::{KEEPALIVE_SECONDS, PeerChange, PeerState};
 use crate::keys::{Clocks, KeyPair};
-use crate::routes::{find_link, tolerate};
 
 pub struct Device(GenetlinkHandle);
 

@@ -116,7 +116,7 @@ impl Endpoint {
         }
     }
 
-    async fn accept_all(&self, address: IpAddr) -> std::io::Result<std::convert::Infallible> {
+    async fn accept_all(&self, address: IpAddr) -> std::io::Result<!> {
         let (listener, mut handshakes) = (TcpListener::bind((address, RELAY_PORT)).await?, VecDeque::<Task>::new());
         loop {
             let ((stream, peer), endpoint) = (listener.accept().await?, self.clone());

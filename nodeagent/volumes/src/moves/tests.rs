@@ -7,7 +7,7 @@ use std::path::Path;
 use keelson_copier::{TOP, frame};
 use prost::Message as _;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::protocol::{Checksummer, Message, Reply};
 use super::sender::{Changes, Sender};

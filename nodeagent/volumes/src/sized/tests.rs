@@ -11,7 +11,7 @@ use keelson_copier::frame;
 use keelson_objects::storage::sized::{Mode, Shape};
 use nix::sched::{CloneFlags, unshare};
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use serde_json::json;
 
 use super::mirror::Mirror;

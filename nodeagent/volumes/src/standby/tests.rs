@@ -14,7 +14,7 @@ use keelson_volume::retired::{Fate, Kind};
 use keelson_volume::standby::{Freshness, GivenUp, Pair, SetAside};
 use keelson_volume::{Volume, failover};
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::journal::{self, Journal};
 use super::protocol::{Image, Message, Piece};

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use keelson_process::Backoff;
 use keelson_process::{Shutdown, supervised};
 use keelson_wire::api::{self as wire, watch_event::Type};
-use rand::Rng;
+use rand::RngExt;
 use tokio::sync::watch;
 
 use super::cache::{Cache, Change, Objects};

@@ -103,7 +103,7 @@ impl Folder {
 
 /// Names and selectors are users' text, and may be longer than a file's name.
 pub(crate) fn file_name(identity: &[&str]) -> String {
-    format!("{:x}", Sha256::digest(identity.join("\0")))
+    hex::encode(Sha256::digest(identity.join("\0")))
 }
 
 pub(super) fn has_hashed_name(path: &Path) -> bool {

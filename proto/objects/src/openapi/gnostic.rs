@@ -38,7 +38,7 @@ pub(super) fn definition(name: &str, schema: &Value) -> Vec<u8> {
 }
 
 fn nested(out: &mut Buffer, number: u16, write: impl FnOnce(&mut Buffer)) {
-    let written: Result<(), std::convert::Infallible> = out.nested(number, |out| {
+    let written: Result<(), !> = out.nested(number, |out| {
         write(out);
         Ok(())
     });

@@ -6,7 +6,7 @@ use keelson_objects::schema::{
 };
 use proptest::prelude::*;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::{Map, Value, json};
 
 /// A value that fits the schema; deeper nodes are left out more often, so that it stays small.

@@ -10,14 +10,14 @@
 use proc_macro::TokenStream;
 use quote::{format_ident, quote};
 use syn::visit_mut::{self, VisitMut};
-use syn::{FnArg, ItemFn, Lifetime, ReturnType, parse_macro_input, parse_quote};
+use syn::{FnArg, ItemFn, Lifetime, ReceiverKind, ReturnType, parse_macro_input, parse_quote};
 
 /// Moves the body of an `async fn` into a function that returns a boxed future, at the cost of one allocation for each call.
 ///
 /// The future must be `Send`, and its output must not borrow. A function without `self` cannot name `Self`.
 #[proc_macro_attribute]
 pub fn boxed(_: TokenStream, function: TokenStream) -> TokenStream {
-    let ItemFn { attrs, vis, mut sig, block } = parse_macro_input!(function);
+    let ItemFn { attrs, vis, mut sig, block, .. } = parse_macro_input!(function);
     if !sig.generics.params.is_empty() {
         return quote!(compile_error!("a generic function is compiled by its callers, boxed or not");).into();
     }
@@ -50,6 +50,7 @@ pub fn boxed(_: TokenStream, function: TokenStream) -> TokenStream {
         {
             Box::pin(async move {
                 // This gives each `?` and `return` below its type.
+                #[allow(unreachable_code)]
                 if let Some(output) = None::<#output> {
                     return output;
                 }
@@ -84,14 +85,16 @@ impl VisitMut for ElidedLifetimes {
     }
 
     fn visit_receiver_mut(&mut self, receiver: &mut syn::Receiver) {
-        match &mut receiver.reference {
-            Some((_, lifetime)) => self.visit_lifetime_mut(lifetime.get_or_insert(parse_quote!('_))),
-            None => self.visit_type_mut(&mut receiver.ty),
+        match &mut receiver.kind {
+            ReceiverKind::Reference(_, lifetime, _) => {
+                self.visit_lifetime_mut(lifetime.get_or_insert(parse_quote!('_)))
+            }
+            _ => visit_mut::visit_receiver_mut(self, receiver),
         }
     }
 
     // The lifetimes in `Fn(&T)` and `fn(&T)` are their own.
     fn visit_parenthesized_generic_arguments_mut(&mut self, _: &mut syn::ParenthesizedGenericArguments) {}
 
-    fn visit_type_bare_fn_mut(&mut self, _: &mut syn::TypeBareFn) {}
+    fn visit_type_fn_ptr_mut(&mut self, _: &mut syn::TypeFnPtr) {}
 }

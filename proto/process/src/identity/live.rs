@@ -31,7 +31,7 @@ impl TlsFiles {
         };
         let verifier = Live::new(&[&self.ca, &self.certificate], Box::new(make))?;
         let mut config =
-            ServerConfig::builder().with_client_cert_verifier(verifier).with_cert_resolver(self.certified_key()?);
+            keelson_tls::server().with_client_cert_verifier(verifier).with_cert_resolver(self.certified_key()?);
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
         Ok(config)
@@ -42,7 +42,7 @@ impl TlsFiles {
     pub fn client_config(&self) -> Result<ClientConfig, Error> {
         provider();
         let verifier = Live::new(&[&self.ca, &self.certificate], Box::new(|pem| Servers::new(&pem[0], &pem[1])))?;
-        let builder = ClientConfig::builder().dangerous().with_custom_certificate_verifier(verifier);
+        let builder = keelson_tls::client().dangerous().with_custom_certificate_verifier(verifier);
         let mut config = builder.with_client_cert_resolver(self.certified_key()?);
         config.resumption = Resumption::disabled();
         Ok(config)

@@ -75,7 +75,6 @@ impl Authorities {
 
 /// Returns a random number from the secure generator that TLS uses.
 pub fn random() -> u64 {
-    provider();
     let mut bytes = [0; 8];
     provider().secure_random.fill(&mut bytes).expect("the kernel has random numbers");
     u64::from_be_bytes(bytes)

@@ -30,6 +30,8 @@ macro_rules! supervised {
         async {
             let mut supervisor = $crate::supervision::LoopSupervisor::new($name);
             loop {
+                // The output of most loops is `!`.
+                #[allow(unreachable_code)]
                 if let Some(output) = supervisor.run(Box::pin($body)).await {
                     break output;
                 }

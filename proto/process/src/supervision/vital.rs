@@ -11,7 +11,7 @@ use futures::FutureExt as _;
 use super::counters::message_of;
 
 /// Spawns a task whose panic ends the process. The task may return.
-pub fn spawn(name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
+pub fn spawn(name: &'static str, task: impl Future<Output: Send> + Send + 'static) {
     crate::spawn(async move {
         if let Err(panic) = AssertUnwindSafe(task).catch_unwind().await {
             exit(name, panic.as_ref());

@@ -148,8 +148,7 @@ impl Bundle {
 
     /// Begins the configuration of a client that trusts the bundle.
     pub fn client_config(self) -> ConfigBuilder<ClientConfig, WantsClientCert> {
-        provider();
-        ClientConfig::builder().dangerous().with_custom_certificate_verifier(self.server_verifier())
+        crate::client().dangerous().with_custom_certificate_verifier(self.server_verifier())
     }
 }
 

@@ -14,5 +14,5 @@ pub mod x509;
 
 pub use bundle::Bundle;
 pub use material::{ClientAuth, TlsMaterial, client_verifier};
-pub use pem::{Error, chain, key, provider};
+pub use pem::{Error, chain, client, key, provider, server};
 pub use trust::Trust;

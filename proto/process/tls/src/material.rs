@@ -7,7 +7,7 @@ use rustls::server::danger::ClientCertVerifier;
 use rustls::{ClientConfig, ServerConfig};
 
 use crate::bundle::{Bundle, ClientVerifier};
-use crate::pem::{Error, chain, key, provider};
+use crate::pem::{Error, chain, key};
 
 /// Whether a server asks its clients for certificates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,8 +27,7 @@ pub struct TlsMaterial {
 
 impl TlsMaterial {
     pub fn server_config(&self, client_auth: ClientAuth) -> Result<ServerConfig, Error> {
-        provider();
-        let builder = ServerConfig::builder().with_client_cert_verifier(client_verifier(&self.ca, client_auth)?);
+        let builder = crate::server().with_client_cert_verifier(client_verifier(&self.ca, client_auth)?);
         Ok(builder.with_single_cert(chain(&self.certificate)?, key(&self.key)?)?)
     }
 

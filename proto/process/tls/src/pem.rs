@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use rustls::crypto::CryptoProvider;
+use rustls::{ClientConfig, ConfigBuilder, ServerConfig, WantsVerifier};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
@@ -27,6 +28,16 @@ pub fn provider() -> Arc<CryptoProvider> {
         let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
     }
     CryptoProvider::get_default().expect("one is installed by now").clone()
+}
+
+/// Begins a client's configuration, with that provider and the default versions of TLS.
+pub fn client() -> ConfigBuilder<ClientConfig, WantsVerifier> {
+    ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions().expect("it has both versions")
+}
+
+/// Begins a server's configuration, with that provider and the default versions of TLS.
+pub fn server() -> ConfigBuilder<ServerConfig, WantsVerifier> {
+    ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions().expect("it has both versions")
 }
 
 pub fn chain(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, Error> {

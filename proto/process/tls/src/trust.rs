@@ -8,7 +8,7 @@ use rustls::server::VerifierBuilderError;
 
 use crate::bundle::Bundle;
 use crate::material::TlsMaterial;
-use crate::pem::{Error, chain, key, provider};
+use crate::pem::{Error, chain, key};
 use crate::verifier;
 
 /// By what a server is known.
@@ -33,9 +33,8 @@ const MACHINE: [&str; 6] = [
 impl Trust {
     /// A client's configuration, which shows a certificate where there is one. The caller sets ALPN protocols.
     pub fn client_config(&self, own: Option<&TlsMaterial>) -> Result<ClientConfig, Error> {
-        provider();
         let verifier = if self.anybody { verifier::checking(|_| Ok(())) } else { self.bundle()? };
-        let builder = ClientConfig::builder().dangerous().with_custom_certificate_verifier(verifier);
+        let builder = crate::client().dangerous().with_custom_certificate_verifier(verifier);
         match own {
             Some(own) => Ok(builder.with_client_auth_cert(chain(&own.certificate)?, key(&own.key)?)?),
             None => Ok(builder.with_no_client_auth()),
@@ -70,7 +69,6 @@ mod tests {
 
     #[test]
     fn a_certificate_that_is_named_is_trusted_under_its_name() {
-        provider();
         let known = signed_by_itself("hooks.web.svc");
         let trust = Trust { ca: known.pem().into_bytes(), anybody: false };
         let bundle = trust.bundle().expect("a verifier");

@@ -5,7 +5,6 @@
 
 pub(super) mod body;
 
-use std::convert::Infallible;
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::task::{Poll, ready};
@@ -30,7 +29,7 @@ const CONNECTION_WINDOW: u32 = 8 << 20;
 const MAX_HEADER_BYTES: u32 = 16 << 10;
 
 /// A call's response, on its way.
-pub type Reply = Pin<Box<dyn Future<Output = Result<Response<Body>, Infallible>> + Send>>;
+pub type Reply = Pin<Box<dyn Future<Output = Result<Response<Body>, !>> + Send>>;
 
 /// Handles the calls of a listener.
 pub trait Handler: Clone + Send + Sync + 'static {

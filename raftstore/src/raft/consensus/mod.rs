@@ -112,7 +112,7 @@ fn raft_config(settings: &Settings, cluster_id: u64) -> Result<openraft::Config,
         election_timeout_max: election_millis + election_millis / 2,
         install_snapshot_timeout: 60_000,
         // An unreachable member is retried this often, so that replication resumes soon after it returns.
-        backoff: "20ms".to_owned(),
+        backoff: Some("20ms".to_owned()),
         // A checkpoint is due by time and bytes, not by entries: housekeeping asks for it.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: settings.kept_entries,

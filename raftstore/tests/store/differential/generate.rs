@@ -5,7 +5,7 @@ use keelson_wire::etcdserverpb as etcd;
 use keelson_wire::etcdserverpb::compare::TargetUnion;
 use keelson_wire::etcdserverpb::request_op::Request;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::sides::{Pair, Step};
 use super::twice::may_change_a_key_twice;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use keelson_wire::etcdserverpb as etcd;
 use keelson_wire::etcdserverpb::watch_client::WatchClient;
 use keelson_wire::etcdserverpb::watch_request::RequestUnion;
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use keelson_fencing::EXPIRY;
 use keelson_fencing::holder::{Holder, Lease};
-use rand::Rng as _;
+use rand::RngExt as _;
 
 use crate::world::{Bug, Condition, Controller, MACHINES, Memory, Pod, TICK, World};
 use crate::{fencing, store};

@@ -14,7 +14,7 @@ use keelson_volume::replica::{Grant, Holding};
 use keelson_volume::standby::{Pair, SetAside};
 use keelson_wire::promises::{Membership, Statement, Voter, VoterSet};
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 /// Any of them can become a voter.
 pub const MACHINES: usize = 5;

@@ -81,7 +81,7 @@ pub fn update_standby(world: &mut World) -> bool {
         return handover.is_some();
     }
     let grant = replica::authorize(world.group(), NAMES[node], &pair.node, &pair.id).expect("it has a duty").remove(0);
-    let version = Some(image.version).filter(|_| world.bug != Some(Bug::VersionsAreIgnored));
+    let version = (world.bug != Some(Bug::VersionsAreIgnored)).then_some(image.version);
     if let Err(rejection) = replica::accepts(&grant, &Offer { version, lineage: None }, &world.holding(standby)) {
         let copy = world.machines[standby].disk.copy.as_mut().filter(|_| rejection == Rejection::Ahead);
         return copy.is_some_and(|(_, record)| !std::mem::replace(&mut record.is_ahead, true));

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::json;
 
 use super::{Site, agent_metrics, claim, create, get, in_pod, new_disk, pod, prepare, start, warnings};

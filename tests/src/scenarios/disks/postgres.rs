@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use keelson_volume::Volume;
 use keelson_volume::moves::{REQUEST, State};
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
 
 use super::super::operations::call;

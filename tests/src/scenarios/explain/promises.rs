@@ -68,11 +68,8 @@ fn list(objects: &[Value]) -> String {
 /// `expected` is a part of one effect as `TYPE NAME: MESSAGE`. The plan is stuck only if that effect is.
 pub fn foresees(world: &World, words: &str, file: &[Value], expected: &str) -> Result<()> {
     let namespace = file.iter().find_map(|object| object["metadata"]["namespace"].as_str()).unwrap_or(NAMESPACE);
-    let plan = report(
-        world,
-        &format!("plan {words} -n {namespace}"),
-        Some(list(file)).filter(|_| !file.is_empty()).as_deref(),
-    )?;
+    let plan =
+        report(world, &format!("plan {words} -n {namespace}"), (!file.is_empty()).then(|| list(file)).as_deref())?;
     let line = |it: &Value| format!("{} {}: {}", it["type"], it["object"]["name"], it["message"]).replace('"', "");
     let (start, part) = expected.split_once(": ").unwrap_or((expected, ""));
     match items(&plan, "effects").iter().find(|it| line(it).starts_with(start) && line(it).contains(part)) {

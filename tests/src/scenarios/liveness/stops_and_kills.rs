@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::Signal::{SIGCONT, SIGKILL, SIGSTOP};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use serde_json::json;
 
 use super::site::{Site, signal};
@@ -58,8 +58,8 @@ pub fn seeded() -> Result<()> {
 }
 
 fn plan(processes: &[String], random: &mut StdRng) -> Vec<Fault> {
-    let mut victims: Vec<&str> = processes.choose_multiple(random, 3).map(String::as_str).collect();
-    victims.extend(RUNTIME.choose_multiple(random, 4));
+    let mut victims: Vec<&str> = processes.sample(random, 3).map(String::as_str).collect();
+    victims.extend(RUNTIME.sample(random, 4));
     let fault = |victim: &str| {
         let kind = match random.random_range(0..5) {
             // Only systemd would replace the supervisor, and nothing replaces a shim or a container that is stopped.

@@ -92,7 +92,7 @@ fn story(fleet: &Fleet, machines: &mut [Machine; 3], failovers: usize) -> Result
             on_the_wire(fleet, &cut)?;
         }
         holder(machines, address, Some(former))?;
-        gaps.extend(Some(load.finish()?.longest_gap).filter(|_| is_api));
+        gaps.extend(is_api.then_some(load.finish()?.longest_gap));
         on_the_wire(fleet, &cut.replace("nomaster", "master wire"))?;
         machines[former].signal(process, Signal::SIGCONT)?;
         eventually("the former holder is back", || machines[former].keelson("status", &[]))?;

@@ -11,7 +11,7 @@ use std::time::Duration;
 use nix::mount::{MntFlags, MsFlags};
 use nix::sched::CloneFlags;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::World;
 use crate::harness::{

@@ -1,6 +1,6 @@
 //! Which machines a sequence has, and which features are on. It does no I/O.
 
-use rand::Rng;
+use rand::RngExt;
 
 /// The names of the machines and of their nodes. The database runs on `left` or on `right`.
 pub const NAMES: [&str; 4] = ["node-1", "left", "right", "witness"];
@@ -29,7 +29,7 @@ pub struct Features {
 }
 
 impl Features {
-    pub fn choose(chance: &mut impl Rng) -> Features {
+    pub fn choose(chance: &mut impl RngExt) -> Features {
         let encryption = chance.random_ratio(3, 4);
         Features {
             encryption,

@@ -14,7 +14,7 @@ mod site;
 
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::World;
 use super::machines::{seeds, steps};

@@ -1,6 +1,6 @@
 //! SPDY on the connection itself, as client-go's `NewSPDYExecutor` and kubectl before 1.30 ask for it.
 
-use std::{convert::Infallible, future::ready};
+use std::future::ready;
 
 use actix_web::{HttpRequest, HttpResponse, http::Version, http::header, web};
 use async_trait::async_trait;
@@ -47,7 +47,7 @@ pub fn accept(
         )));
     };
     let (sender, frames) = mpsc::channel(IN_FLIGHT);
-    let frames = ReceiverStream::new(frames).map(Ok::<Bytes, Infallible>);
+    let frames = ReceiverStream::new(frames).map(Ok::<Bytes, !>);
     let mut response =
         HttpResponse::SwitchingProtocols().upgrade(SPDY).insert_header((PROTOCOL, *protocol)).streaming(frames);
     response.head_mut().no_chunking(true);

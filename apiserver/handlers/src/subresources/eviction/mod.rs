@@ -122,7 +122,7 @@ impl Eviction<'_> {
 
     async fn attempt(&self, pod: &Value) -> Result<(), Held> {
         let Request { namespace, name, .. } = &self.request;
-        let version = Some(meta::resource_version(pod)).filter(|_| self.version().is_empty());
+        let version = self.version().is_empty().then_some(meta::resource_version(pod));
         let is_leaving = pod.sub("metadata").present("deletionTimestamp");
         match pod.sub("status").text("phase") {
             // No loss to anybody.

@@ -98,7 +98,7 @@ pub struct Failure {
 
 /// `ordered` is the directory and the hosts. The Secret's name plays no part, so naming another costs no certificate.
 pub fn name(namespace: &str, ordered: &str) -> String {
-    format!("keelson-acme-order-{:.32x}", Sha256::digest(format!("{namespace} {ordered}")))
+    format!("keelson-acme-order-{}", hex::encode(&Sha256::digest(format!("{namespace} {ordered}"))[..16]))
 }
 
 /// All records by their names. Only the leader writes them, so they are read once. Memory is ahead while a write fails.

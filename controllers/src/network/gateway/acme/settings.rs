@@ -80,7 +80,7 @@ impl Server {
     /// Of the Secret with the account's key. It has no label, so nodes cannot read it.
     pub fn account_name(&self) -> String {
         let identity = format!("{} {}", self.directory, self.email.as_deref().unwrap_or_default());
-        format!("keelson-acme-account-{:.16x}", Sha256::digest(identity))
+        format!("keelson-acme-account-{}", hex::encode(&Sha256::digest(identity)[..8]))
     }
 }
 

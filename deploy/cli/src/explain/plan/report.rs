@@ -135,7 +135,7 @@ fn lines(effects: &[Effect], notes: &[String], is_fine: bool) -> Vec<String> {
         for row @ (effect, _) in shown {
             let namespace =
                 if namespaces == 0 { String::new() } else { format!("{:<namespaces$}  ", effect.object.namespace) };
-            let node = Some(format!("on {}", effect.node)).filter(|_| !effect.node.is_empty());
+            let node = (!effect.node.is_empty()).then(|| format!("on {}", effect.node));
             let words: Vec<String> =
                 node.into_iter().chain(Some(effect.message.clone()).filter(|it| !it.is_empty())).collect();
             lines.push(format!("  {namespace}{:<names$}  {}", name(row), words.join(", ")).trim_end().to_owned());

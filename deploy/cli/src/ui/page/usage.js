@@ -52,7 +52,7 @@ export function used(items, name) {
 /** By ID. @type {Record<"overview" | "details", Polled<Map<string, {used: number, available: number}>>>} */
 const disks = { overview: new Polled(), details: new Polled() };
 
-/** A node walks its pods' directories for this, so only the nodes that a part of the page shows are asked. @param {keyof disks} part @param {string[]} names */
+/** A node walks its pods' directories for this, so only the nodes that a part of the page shows are asked. @param {keyof typeof disks} part @param {string[]} names */
 export function measureDisks(part, names) {
   const nodes = [...new Set(names.filter(Boolean))].slice(0, MAX_NODES).sort().join(" ");
   disks[part].poll(nodes, MEASURE_DISKS_EVERY, async (signal) => {
@@ -62,7 +62,7 @@ export function measureDisks(part, names) {
   });
 }
 
-/** Returns no meter if the object was not measured. @param {keyof disks} part @param {string} label @param {string} id @returns {Meter[]} */
+/** Returns no meter if the object was not measured. @param {keyof typeof disks} part @param {string} label @param {string} id @returns {Meter[]} */
 export function diskMeter(part, label, id) {
   const disk = disks[part].value?.get(id);
   if (!disk) return [];

@@ -108,7 +108,7 @@ fn of_k3s(words: &[String]) -> Vec<Flag> {
 #[cfg(test)]
 mod tests {
     use rand::seq::IndexedRandom as _;
-    use rand::{Rng as _, SeedableRng as _};
+    use rand::{RngExt as _, SeedableRng as _};
 
     use super::*;
 

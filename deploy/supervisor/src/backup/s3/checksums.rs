@@ -2,7 +2,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use md5::{Digest as _, Md5};
+use md5::Md5;
 use object_store::ClientOptions;
 use object_store::aws::{AmazonS3Builder, Checksum};
 use reqwest::header::{HeaderMap, HeaderValue};

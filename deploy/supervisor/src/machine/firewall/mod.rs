@@ -70,7 +70,7 @@ fn passages(cluster: &Cluster) -> Vec<Passage> {
     let [tcp, udp] = [nix::libc::IPPROTO_TCP as u8, nix::libc::IPPROTO_UDP as u8];
     let (ports, mut openings) = (cluster.ports(), Vec::new());
     if cluster.network == Network::Host {
-        let dns = Some(cluster.dns_address()).filter(|_| cluster.networking.has(Part::Dns));
+        let dns = cluster.networking.has(Part::Dns).then_some(cluster.dns_address());
         let api = cluster.advertise_address.or(cluster.address).filter(|_| cluster.is_server());
         openings.extend([(dns, tcp, 53), (dns, udp, 53), (api, tcp, ports.api)].into_iter().filter_map(
             |(address, protocol, port)| {

@@ -9,7 +9,7 @@ use super::site::{Site, object};
 use super::*;
 
 async fn echo_with(pair: CertifiedKey) -> SocketAddr {
-    let builder = rustls::ServerConfig::builder().with_no_client_auth();
+    let builder = keelson_tls::server().with_no_client_auth();
     let acceptor =
         tokio_rustls::TlsAcceptor::from(Arc::new(builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(pair)))));
     let (listener, address) = bind().await;

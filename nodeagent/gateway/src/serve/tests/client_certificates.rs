@@ -76,8 +76,9 @@ pub async fn handshake(
     name: &str,
     is_old: bool,
 ) -> Box<dyn dial::Stream> {
+    let builder = rustls::ClientConfig::builder_with_provider(keelson_tls::provider());
     let builder =
-        rustls::ClientConfig::builder_with_protocol_versions(&[if is_old { &TLS12 } else { &TLS13 }]).dangerous();
+        builder.with_protocol_versions(&[if is_old { &TLS12 } else { &TLS13 }]).expect("a version").dangerous();
     let builder = builder.with_custom_certificate_verifier(keelson_process::identity::verifier::any_certificate());
     let connector = tokio_rustls::TlsConnector::from(Arc::new(match pair {
         Some(pair) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(pair))),

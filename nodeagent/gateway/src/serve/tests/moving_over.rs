@@ -67,7 +67,7 @@ async fn certificates_of_version_1_work_in_secrets_and_at_backends() {
     let (own, other) = (of_version_1(), of_version_1());
     assert!(certificate::load(&own, &other).is_err());
     let pair = SingleCertAndKey::from(certificate::load(&own, &own).expect("a pair"));
-    let configuration = rustls::ServerConfig::builder().with_no_client_auth().with_cert_resolver(Arc::new(pair));
+    let configuration = keelson_tls::server().with_no_client_auth().with_cert_resolver(Arc::new(pair));
     let (listener, address) = bind().await;
     tokio::spawn(async move {
         let (stream, client) = listener.accept().await.expect("the gateway");

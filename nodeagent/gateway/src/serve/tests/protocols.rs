@@ -8,8 +8,7 @@ use super::*;
 pub fn acceptor() -> TlsAcceptor {
     let made = rcgen::generate_simple_self_signed(["backend.test".to_owned()]).expect("a certificate");
     let key = PrivateKeyDer::try_from(made.signing_key.serialize_der()).expect("a key");
-    let configuration =
-        rustls::ServerConfig::builder().with_no_client_auth().with_single_cert(vec![made.cert.into()], key);
+    let configuration = keelson_tls::server().with_no_client_auth().with_single_cert(vec![made.cert.into()], key);
     TlsAcceptor::from(Arc::new(configuration.expect("they match")))
 }
 

@@ -174,7 +174,7 @@ impl Got {
 /// Sends one request over HTTP/1.1.
 pub async fn exchange<B>(stream: Box<dyn dial::Stream>, request: Request<B>) -> Got
 where
-    B: http_body::Body<Data = Bytes, Error = Infallible> + Send + 'static,
+    B: http_body::Body<Data = Bytes, Error = !> + Send + 'static,
 {
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.expect("HTTP");
     tokio::spawn(connection);

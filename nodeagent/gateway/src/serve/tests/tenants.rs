@@ -114,7 +114,7 @@ async fn a_connection_under_one_namespaces_wildcard_carries_no_request_to_anothe
 
     let mut roots = rustls::RootCertStore::empty();
     roots.add(certificate.der().clone()).expect("a root");
-    let configuration = rustls::ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+    let configuration = keelson_tls::client().with_root_certificates(roots).with_no_client_auth();
     let connector = tokio_rustls::TlsConnector::from(Arc::new(configuration));
     let connect =
         async |name: &'static str| connector.connect(name.try_into().expect("a name"), gateway.connect().await).await;

@@ -1,6 +1,6 @@
 //! What happens to the volume. All machines are on before and after each step.
 
-use rand::Rng;
+use rand::RngExt;
 use serde::{Deserialize, Serialize};
 
 use super::super::backups::assert_fails;
@@ -49,7 +49,7 @@ pub enum Step {
 }
 
 impl Step {
-    pub fn all(chance: &mut impl Rng) -> [Step; 21] {
+    pub fn all(chance: &mut impl RngExt) -> [Step; 21] {
         use Step::*;
         let backup = chance.random_range(0..12);
         [

@@ -1,6 +1,6 @@
 //! What a cluster of a few machines should be after each operation, and which operations the manual allows next. Pure.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IndexedRandom;
 
 pub const MACHINES: usize = 4;
@@ -160,7 +160,7 @@ impl Model {
     }
 
     /// First the kind of operation, so that those with many variants are not the most frequent.
-    pub fn choose(&self, chance: &mut impl Rng) -> Operation {
+    pub fn choose(&self, chance: &mut impl RngExt) -> Operation {
         let possible = self.possible();
         let weight = |operation: &Operation| {
             let alike =

@@ -1,6 +1,6 @@
 //! Who gets in, and what the backend is told. The status and all headers that the backend sees are equal, or the route is closed.
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
 
 use super::super::client_certificates::{Certificates, handshake};

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
 
 use super::super::site::{Got, Site, exchange, ingress, objects, request};

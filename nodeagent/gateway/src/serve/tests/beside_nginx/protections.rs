@@ -3,7 +3,7 @@
 //! The configuration departs from that of ingress-nginx only where the manual says that the gateway is stricter. A comment marks each
 //! such place.
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
 
 use super::super::site::ingress;
@@ -88,7 +88,7 @@ impl Host {
             let mut annotations = choose(&OF_EACH_INGRESS, random);
             annotations.extend(annotations.contains_key("auth-type").then(|| ("auth-secret", "users".to_owned())));
             let count = random.random_range(0..4);
-            annotations.insert("configuration-snippet", DIRECTIVES.choose_multiple(random, count).copied().collect());
+            annotations.insert("configuration-snippet", DIRECTIVES.sample(random, count).copied().collect());
             ingresses.push((path, annotations));
         }
         ingresses[0].1.extend(choose(&OF_THE_HOST, random));
