@@ -66,7 +66,10 @@ impl Start {
         let Some((volumes, nodes)) = kinds(cluster) else { return Start::default() };
         let (volumes, nodes) = (cluster.cache().snapshot(&volumes), cluster.cache().snapshot(&nodes));
         let volumes = volumes.iter().filter_map(|entry| Some(Volume::of_value(&entry.value().ok()?)));
-        let volumes = Vec::from_iter(volumes.filter(|volume| volume.remembered().is_some()));
+        // A survey that has heard nobody yet, as after a restore, asks each node itself. Beginning it again would stop a running volume.
+        let is_surveyed =
+            |volume: &Volume| volume.survey.as_ref().is_some_and(|it| !it.is_complete && it.heard.is_empty());
+        let volumes = Vec::from_iter(volumes.filter(|volume| volume.remembered().is_some() && !is_surveyed(volume)));
         let names = BTreeSet::from_iter(nodes.iter().map(|entry| entry.name().to_owned()));
         if volumes.is_empty() || names.len() < 2 {
             return Start::default();
