@@ -37,8 +37,6 @@ pub enum Bug {
     LostVote,
     /// sled's writes stay in the page cache until a checkpoint.
     UnsyncedState,
-    /// A leader's commit index goes to openraft whichever term it is of.
-    UnguardedRaft,
 }
 
 #[cfg(not(any(feature = "failpoints", test)))]

@@ -14,7 +14,8 @@ pub struct Authority {
 impl Authority {
     /// Writes `ca.crt` into the directory.
     pub fn create(directory: &Path) -> Result<Authority> {
-        let (key, mut ca) = (KeyPair::generate()?, CertificateParams::new(Vec::new())?);
+        let (key, mut ca) =
+            (KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?, CertificateParams::new(Vec::new())?);
         ca.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
         std::fs::write(directory.join("ca.crt"), ca.self_signed(&key)?.pem())?;
         Ok(Authority { directory: directory.to_owned(), issuer: Issuer::new(ca, key) })
@@ -22,7 +23,10 @@ impl Authority {
 
     /// Also good for a server at `localhost`. `group` may be empty.
     pub fn issue(&self, name: &str, group: &str) -> Result<TlsFiles> {
-        let (key, mut parameters) = (KeyPair::generate()?, CertificateParams::new(vec!["localhost".to_owned()])?);
+        let (key, mut parameters) = (
+            KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?,
+            CertificateParams::new(vec!["localhost".to_owned()])?,
+        );
         parameters.distinguished_name.push(DnType::CommonName, name);
         if !group.is_empty() {
             parameters.distinguished_name.push(DnType::OrganizationName, group);

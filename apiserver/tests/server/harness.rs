@@ -94,7 +94,7 @@ fn ca_parameters() -> rcgen::CertificateParams {
 pub fn write_identity(directory: &Path, file: &str, name: &str, organization: &str) {
     let ca_key = std::fs::read_to_string(directory.join("ca.key")).expect("the CA's key");
     let issuer = rcgen::Issuer::new(ca_parameters(), rcgen::KeyPair::from_pem(&ca_key).expect("a key"));
-    let key = rcgen::KeyPair::generate().expect("a key");
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
     let names = vec!["localhost".to_owned(), "127.0.0.1".to_owned()];
     let mut parameters = rcgen::CertificateParams::new(names).expect("parameters");
     parameters.distinguished_name = rcgen::DistinguishedName::new();
@@ -110,7 +110,7 @@ pub fn write_identity(directory: &Path, file: &str, name: &str, organization: &s
 fn write_identities(directory: &TempDir) {
     let write =
         |name: &str, text: &str| std::fs::write(directory.path().join(name), text).expect("a writable directory");
-    let ca_key = rcgen::KeyPair::generate().expect("a key");
+    let ca_key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
     write("ca.crt", &ca_parameters().self_signed(&ca_key).expect("self-signed").pem());
     write("ca.key", &ca_key.serialize_pem());
     for (file, name, organization) in [
@@ -121,7 +121,7 @@ fn write_identities(directory: &TempDir) {
     ] {
         write_identity(directory.path(), file, name, organization);
     }
-    write("sa.key", &rcgen::KeyPair::generate().expect("a key").serialize_pem());
+    write("sa.key", &rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key").serialize_pem());
     write("tokens.csv", &format!("{ADMIN},admin,1,\"system:masters\"\n{NOBODY},nobody,2\n"));
 }
 

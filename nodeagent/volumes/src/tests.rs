@@ -287,7 +287,7 @@ fn an_interrupted_restore_shows_nothing_and_goes_on() {
     assert!(folder.run(restore(&copied), |_| !unfinished.join("c").exists()).is_err());
     assert!(!folder.path("new").exists());
     // A power cut may leave anything in what was written after the checkpoint.
-    let before = folder.shell("cd .restoring/new/volume; echo junk >>c; ln -s a d; stat -c %z b");
+    let before = folder.shell("cd .restoring/new/volume; echo junk >>c; ln -sf a d; stat -c %z b");
     folder.assert_restores(&copied);
     assert_eq!(folder.shell("ls -A .restoring; stat -c %z new/b"), before);
 }

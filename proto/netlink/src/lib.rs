@@ -1,5 +1,7 @@
 //! Reads the kernel's links, addresses and routes by routing netlink.
 
+#![forbid(unsafe_code)]
+
 use futures::{Stream, TryStreamExt as _, future};
 use rtnetlink::packet_route::AddressFamily;
 use rtnetlink::packet_route::address::AddressMessage;

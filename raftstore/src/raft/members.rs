@@ -112,12 +112,18 @@ impl Consensus {
 
     /// Finishes an interrupted change of the voters.
     ///
-    /// openraft makes such a change in two steps, and only its caller takes the second. If the caller is cancelled or
+    /// Unless all old and new quorums overlap, openraft takes two steps, and only its caller takes the second. If the caller is cancelled or
     /// the leader is lost, every write needs a quorum of both the old and the new voters until the change is finished.
     pub(crate) async fn leave_joint_configuration(&self) {
         if self.raft.change_membership(ChangeMembers::AddVoterIds(BTreeSet::new()), false).await.is_ok() {
             tracing::warn!("finished a change of the members that was cut short");
         }
+    }
+
+    /// Removes several voters in one change, which takes a joint configuration.
+    #[cfg(test)]
+    pub(crate) async fn remove_voters(&self, gone: BTreeSet<u64>) -> Result<(), Rejection> {
+        self.raft.change_membership(ChangeMembers::RemoveVoters(gone), false).await.map(drop).map_err(to_rejection)
     }
 
     /// Returns true if the learner has replicated nine tenths of the leader's log, which is etcd's rule.

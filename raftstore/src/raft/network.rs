@@ -38,7 +38,6 @@ use super::machine::MachineSnapshot;
 use super::snapshot::{self, SnapshotData};
 use super::snapshot_sender;
 use super::types::{Peer, PeerChannel, TypeConfig, Vote};
-use crate::failpoints::{Bug, planted};
 use crate::metrics::{self, PEER_FAILURES, PEER_SENT};
 
 /// The size limit of a gRPC message between members, in bytes. A batch of entries may hold several of the largest requests.
@@ -290,7 +289,7 @@ impl PeerNetwork {
         requests: impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + 'static,
     ) -> Result<AppendResults<'static>, RPCError<TypeConfig>> {
         let (cluster_id, target) = (self.dialer.cluster_id, self.target);
-        let requests = requests.map(move |request| append_request(cluster_id, target, &with_own_commit(request)));
+        let requests = requests.map(move |request| append_request(cluster_id, target, &request));
         let sent = PEER_SENT.with(&[&metrics::member(target)]);
         let requests = requests.inspect(move |request| {
             sent.inc_by(request.encoded_len() as u64);
@@ -448,16 +447,6 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         }
         Ok(Ok(()))
     }
-}
-
-/// Removes the request's commit index unless it is from the sender's own term. Before openraft 0.10.2, a stream
-/// of an ended term can send the commit index of a later one (its issue 2245), and a follower would commit overwritten entries.
-/// A commit of the sender's own term is an entry of its own log, and earlier entries are committed with its first.
-pub(super) fn with_own_commit(mut request: AppendEntriesRequest<TypeConfig>) -> AppendEntriesRequest<TypeConfig> {
-    if !planted(Bug::UnguardedRaft) {
-        request.leader_commit.take_if(|commit| commit.leader_id.term != request.vote.leader_id.term);
-    }
-    request
 }
 
 #[cfg(test)]

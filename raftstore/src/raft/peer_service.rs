@@ -16,7 +16,7 @@ use super::codec::{self, log_id_to_wire, vote_to_wire};
 use super::consensus::Consensus;
 use super::leases::Leases;
 use super::machine::MachineSnapshot;
-use super::network::{MAX_PEER_MESSAGE, with_own_commit};
+use super::network::MAX_PEER_MESSAGE;
 use super::snapshot::{self, SnapshotData};
 use super::snapshot_receiver::{SnapshotReceiver, stopped};
 use super::types::{Command, Peer, SnapshotMeta, StoredMembership, TypeConfig, Vote};
@@ -144,7 +144,7 @@ impl Raft for PeerService {
                     drop(installing.read().await);
                 }
                 match append_request(request) {
-                    Ok(request) => Some((with_own_commit(request), (incoming, stream_guard, backpressure))),
+                    Ok(request) => Some((request, (incoming, stream_guard, backpressure))),
                     Err(error) => {
                         tracing::error!(%error, "a peer's request cannot be decoded");
                         stream_guard.disarm();

@@ -10,34 +10,15 @@ use super::carrier;
 use super::cluster::{Cluster, Outcome, peer};
 use super::net::Id;
 use super::plan::Plan;
-use super::runtime::{plant, seed_chance};
-use crate::failpoints::Bug;
+use super::runtime::seed_chance;
 use crate::raft::{Consensus, Dialer};
-
-const SEEDS: std::ops::Range<u64> = 0..30;
-
-fn run(story: fn(&mut Cluster) -> Outcome, seed: u64, bug: Option<Bug>) -> Outcome {
-    seed_chance(seed);
-    plant(bug);
-    let mut cluster = Cluster::new(Plan { members: 3, ..Plan::of(seed) });
-    let millis = cluster.random.random_range(1_500..2_000);
-    steps(&mut cluster, millis).and_then(|()| story(&mut cluster))
-}
 
 fn holds(story: fn(&mut Cluster) -> Outcome) {
     for seed in 0..4 {
-        assert_eq!(run(story, seed, None), Ok(()), "seed {seed}");
-    }
-}
-
-/// Two seeds show the fault without the guard, and the same two do not with it.
-fn shown_without_the_guard(story: fn(&mut Cluster) -> Outcome, finding: &str) {
-    let shows = |seed: &u64| run(story, *seed, Some(Bug::UnguardedRaft)).is_err_and(|what| what.contains(finding));
-    let seeds: Vec<u64> = SEEDS.filter(shows).take(2).collect();
-    println!("shown by the seeds {seeds:?}");
-    assert_eq!(seeds.len(), 2);
-    for seed in seeds {
-        assert_eq!(run(story, seed, None), Ok(()), "seed {seed}");
+        seed_chance(seed);
+        let mut cluster = Cluster::new(Plan { members: 3, ..Plan::of(seed) });
+        let millis = cluster.random.random_range(1_500..2_000);
+        assert_eq!(steps(&mut cluster, millis).and_then(|()| story(&mut cluster)), Ok(()), "seed {seed}");
     }
 }
 
@@ -112,9 +93,7 @@ fn a_commit_of_a_later_term_from_an_old_stream_commits_nothing() {
             false => Ok(()),
         }
     }
-    let is_found =
-        |cluster: &mut Cluster| story(cluster).map_err(|what| what.replace("applied different entries", "was applied"));
-    shown_without_the_guard(is_found, "was applied");
+    holds(story);
 }
 
 /// A snapshot that the leader took a moment ago, to a follower with a slow disk that has been sent the same as entries.
@@ -172,22 +151,25 @@ fn a_snapshot_that_ends_inside_the_log_is_not_installed() {
 #[test]
 fn a_change_of_the_voters_whose_caller_gives_up_is_finished() {
     seed_chance(0);
-    let mut cluster = Cluster::new(Plan { members: 3, ..Plan::of(0) });
+    let mut cluster = Cluster::new(Plan { members: 5, ..Plan::of(0) });
     steps(&mut cluster, 2_000).expect("a quiet run");
-    let (leader, follower) = leader_and_follower(&cluster);
+    let leader = cluster.leader().expect("a leader");
     let own = consensus(&cluster, leader);
     let configurations = |cluster: &Cluster| {
         let state = consensus(cluster, leader).machine().state();
         state.position.membership.membership.clone().unwrap_or_default().voters.len()
     };
-    let removal = wire::change_members_request::Change::Remove(follower);
-    let begun = finish(&mut cluster, leader, async move {
-        futures::FutureExt::now_or_never(own.change_members(removal, false)).is_none()
-    });
+    let gone = (1..=5).filter(|id| *id != leader).take(2).collect();
+    let begun =
+        finish(
+            &mut cluster,
+            leader,
+            async move { futures::FutureExt::now_or_never(own.remove_voters(gone)).is_none() },
+        );
     assert_eq!(begun, Ok(true));
     steps(&mut cluster, 500).expect("a quiet run");
     assert_eq!(configurations(&cluster), 2);
     steps(&mut cluster, 5_000).expect("a quiet run");
     assert_eq!(configurations(&cluster), 1);
-    assert_eq!(consensus(&cluster, leader).members().len(), 2);
+    assert_eq!(consensus(&cluster, leader).members().len(), 3);
 }

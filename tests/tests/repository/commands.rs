@@ -25,10 +25,9 @@ const COMMANDS: [&str; 11] = [
     "cni-bridge",
 ];
 
-/// This test runs from `target/debug/deps`, and the binaries are in `target/debug`.
+/// The workspace's binaries are beside those of this package.
 fn binary(name: &str) -> PathBuf {
-    let test = std::env::current_exe().expect("the test has a path");
-    let binary = test.ancestors().nth(2).expect("the test is in deps/").join(name);
+    let binary = PathBuf::from(env!("CARGO_BIN_EXE_end-to-end")).with_file_name(name);
     assert!(binary.exists(), "{} is not built: run `cargo build --workspace --bins`", binary.display());
     binary
 }

@@ -44,7 +44,7 @@ struct Signer(&'static str, rcgen::KeyPair);
 
 impl Signer {
     fn new(id: &'static str) -> Signer {
-        Signer(id, rcgen::KeyPair::generate().expect("a key"))
+        Signer(id, rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key"))
     }
 
     fn jwk(&self) -> Value {

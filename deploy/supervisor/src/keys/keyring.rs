@@ -139,7 +139,8 @@ impl Encryption {
 
 impl SigningKey {
     pub fn generate() -> Result<SigningKey> {
-        let key = rcgen::KeyPair::generate().map_err(|error| Error::tried("make a signing key", error))?;
+        let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+            .map_err(|error| Error::tried("make a signing key", error))?;
         Ok(SigningKey { private: key.serialize_pem(), public: key.public_key_pem() })
     }
 }

@@ -96,7 +96,7 @@ impl Authority {
     /// A new CA, with a name that no other has.
     pub fn make() -> Result<Pair> {
         let failed = |error: rcgen::Error| Error::tried("make the cluster's CA", error);
-        let key = KeyPair::generate().map_err(failed)?;
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(failed)?;
         let mut parameters = CertificateParams::default();
         parameters.distinguished_name.push(DnType::CommonName, format!("keelson-ca-{:08x}", rand::random::<u32>()));
         parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -166,7 +166,7 @@ pub struct SigningRequest {
 impl SigningRequest {
     pub fn new(name: &str) -> Result<SigningRequest> {
         let made = || {
-            let key = KeyPair::generate()?;
+            let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
             let mut parameters = CertificateParams::default();
             parameters.distinguished_name.push(DnType::CommonName, name);
             let pem = parameters.serialize_request(&key)?.pem()?;
@@ -226,6 +226,14 @@ mod tests {
     use keelson_process::identity::Identity;
 
     use super::*;
+
+    /// rcgen's default is P-384, with which each handshake takes longer.
+    #[test]
+    fn keys_are_on_the_curve_p256() -> Result<()> {
+        let key = KeyPair::from_pem(&SigningRequest::new("a")?.key).expect("a key");
+        assert_eq!(key.algorithm(), &rcgen::PKCS_ECDSA_P256_SHA256);
+        Ok(())
+    }
 
     #[test]
     fn no_group_is_dropped_from_a_certificate() -> Result<()> {

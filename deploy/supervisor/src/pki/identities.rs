@@ -102,7 +102,11 @@ fn ensure_signing_key(layout: &Layout) -> Result<()> {
     }
     let failed = |error| Error::tried("make the service accounts' signing key", error);
     if !files::exists(&private)? {
-        files::write(&private, rcgen::KeyPair::generate().map_err(failed)?.serialize_pem().as_bytes(), 0o600)?;
+        files::write(
+            &private,
+            rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(failed)?.serialize_pem().as_bytes(),
+            0o600,
+        )?;
     }
     let key = rcgen::KeyPair::from_pem(&files::text(&private)?).map_err(failed)?;
     files::write(&public, key.public_key_pem().as_bytes(), 0o644)

@@ -36,7 +36,7 @@ static CONFIGURATION: LazyLock<ServerConfig> = LazyLock::new(|| {
 static SELF_SIGNED: LazyLock<Option<Arc<CertifiedKey>>> = LazyLock::new(|| {
     let mut parameters = rcgen::CertificateParams::new(["gateway.invalid".to_owned()]).ok()?;
     parameters.distinguished_name.push(rcgen::DnType::CommonName, "Keelson gateway: this host has no certificate");
-    let key = rcgen::KeyPair::generate().ok()?;
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).ok()?;
     let certificate = parameters.self_signed(&key).ok()?.pem();
     keelson_routing::certificate::load(certificate.as_bytes(), key.serialize_pem().as_bytes()).ok().map(Arc::new)
 });

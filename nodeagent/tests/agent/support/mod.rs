@@ -131,12 +131,9 @@ impl Node {
     }
 
     pub fn options(&self) -> Options {
-        let plugins = std::env::current_exe()
-            .ok()
-            .and_then(|test| Some(test.parent()?.parent()?.join("cni-bridge")))
-            .filter(|plugin| plugin.is_file());
+        let plugin = Path::new(env!("CARGO_BIN_EXE_nodeagent")).with_file_name("cni-bridge");
         let directory = self.path("cni-bin");
-        if let Some(plugin) = plugins {
+        if plugin.is_file() {
             fs::create_dir_all(&directory).expect("directory");
             let _ = std::os::unix::fs::symlink(plugin, directory.join("bridge"));
         }

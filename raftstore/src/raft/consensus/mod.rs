@@ -2,7 +2,7 @@
 
 mod departure;
 mod forward;
-mod guards;
+mod installation;
 mod stalls;
 mod witness;
 
@@ -96,7 +96,7 @@ pub struct Consensus {
     reads: Gate<Result<(), Rejection>>,
     /// Is notified when a replication stream from the leader breaks.
     stream_broken: Arc<Notify>,
-    /// Is locked for writing while a snapshot is installed, which holds back appends: see [`guards`].
+    /// Is locked for writing while a snapshot is installed, which holds back appends: see [`installation`].
     pub(super) installing: Arc<tokio::sync::RwLock<()>>,
     /// See [`witness`].
     is_witness: AtomicBool,

@@ -28,7 +28,8 @@ impl ApiServer {
             std::fs::write(&path, content).map_err(|error| Error::tried("write", path.display(), error))?;
             Ok::<_, Error>(path.display().to_string())
         };
-        let key = KeyPair::generate().map_err(|error| Error::tried("make", "a key", error))?;
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+            .map_err(|error| Error::tried("make", "a key", error))?;
         let public = file("service-account.pub", &key.public_key_pem())?;
         let private = file("service-account.key", &key.serialize_pem())?;
         let tokens = file("tokens.csv", &format!("{TOKEN},admin,admin,system:masters\n"))?;

@@ -135,7 +135,7 @@ impl Ordering {
     async fn finalize(&self, order: &mut Order, job: &Job) -> Result<(), BoxError> {
         let key = match job.record().order.and_then(|open| open.key) {
             Some(pem) => rcgen::KeyPair::from_pem(&pem)?,
-            None => rcgen::KeyPair::generate()?,
+            None => rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?,
         };
         job.commit(|record| record.order.iter_mut().for_each(|open| open.key = Some(key.serialize_pem()))).await?;
         let mut request = rcgen::CertificateParams::new(Vec::from_iter(self.hosts.keys().map(|it| it.to_string())))?;
