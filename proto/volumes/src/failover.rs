@@ -106,7 +106,8 @@ pub enum Step {
 
 /// Returns the leader's mark that begins a failover.
 pub fn mark(group: &[Volume], max_loss: Option<Duration>, now: u64) -> Failover {
-    Failover { generation: next_generation(group, now), max_loss, stage: Stage::Marked, unused_for: Duration::ZERO }
+    let generation = next_generation(group, now);
+    Failover { generation, max_loss, stage: Stage::Marked, unused_for: Duration::ZERO, accepts_damage: false }
 }
 
 pub fn next_step(volume: &Volume, situation: &Situation) -> Step {

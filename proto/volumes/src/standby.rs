@@ -24,7 +24,8 @@
 //! 2. When all are marked, the controller reads the pods and the node from the API server. If the primary is still down and has no
 //!    pod with one of the volumes, all writes have ended, and the leader gets [`Stage::Stopped`].
 //! 3. The standby sees that, ends the session, and reads its clock: the age of its proofs bounds the loss (`replica::verdict`). It
-//!    seals the records with the new generation, after which it refuses the old primary, and only then reports.
+//!    checks its copies for damage, seals the records with the new generation, after which it refuses the old primary, and only then
+//!    reports.
 //! 4. The leader gets [`Stage::Committed`]. Before this write the failover can be [`Abandoned`], which voids the seal.
 //! 5. The controller points the members to the standby, the leader last. The standby's copies become the volumes
 //!    (`replica::may_activate`), and the old primary is named as the standby.
@@ -68,6 +69,8 @@ pub const CAPABLE: &str = "keelson.dev/keeps-standbys";
 pub const MAX_MEMBERS: usize = 32;
 /// The age up to which a copy counts as current. The agent writes to the API only when a copy changes between current and behind.
 pub const CURRENT_WITHIN: Duration = Duration::from_secs(15);
+/// The reason in a [`Verdict`] if a copy does not match the checksums of what was sent.
+pub const DAMAGED: &str = "its standby's copy is damaged";
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Pair {
@@ -101,6 +104,9 @@ pub struct Failover {
     /// For how long before the stage `Stopped` the primary had no pod that could write.
     #[serde(default)]
     pub unused_for: Duration,
+    /// True if a person has chosen the standby's copy even if it is damaged.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub accepts_damage: bool,
 }
 
 /// The controller's latest finding on whether the volume would fail over by itself.

@@ -9,7 +9,7 @@ use keelson_client::{Client, DeleteOptions, ObjectKey, Patch};
 use keelson_objects::fencing::CONDITION;
 use keelson_supervisor::api;
 use keelson_volume::failover::{Health, Obstacle, Situation};
-use keelson_volume::standby::{FAILOVER, REQUEST, SET_ASIDE};
+use keelson_volume::standby::{DAMAGED, FAILOVER, Failover, REQUEST, SET_ASIDE};
 use keelson_volume::{Summary, Volume, failover};
 use serde_json::json;
 use tokio::time::Instant;
@@ -29,6 +29,9 @@ pub struct Options {
     /// Fail over although the standby's copy is from before the volume's last rollback
     #[arg(long)]
     undo_rollback: bool,
+    /// Fail over even if the standby's copy is damaged
+    #[arg(long)]
+    accept_damage: bool,
     /// Do not ask before the latest writes are given up; without a terminal it never does
     #[arg(long, short)]
     yes: bool,
@@ -101,7 +104,7 @@ pub async fn command(client: &Client, options: &Options) -> Result<()> {
     if has_just_stopped {
         mark_silent(client, from).await?;
     }
-    let generation = mark(client, &group).await?;
+    let generation = mark(client, &group, options.accept_damage).await?;
     // A node that is up stops its pods itself. The mark keeps their successors from it.
     for pod in old_pods().await?.into_iter().filter(|_| may_delete) {
         let (name, uid) = (pod.metadata.name.unwrap_or_default(), pod.metadata.uid);
@@ -160,7 +163,7 @@ async fn check_nodes(
 }
 
 /// Begins a failover unless one is under way, and returns its generation.
-async fn mark(client: &Client, group: &[Volume]) -> Result<u64> {
+async fn mark(client: &Client, group: &[Volume], accepts_damage: bool) -> Result<u64> {
     let object = read_volume(client, &group[0].name).await?;
     let leader = state_of(&object);
     if leader.settled_generation() != group[0].settled_generation() || leader.pair != group[0].pair {
@@ -169,7 +172,8 @@ async fn mark(client: &Client, group: &[Volume]) -> Result<u64> {
     if let Some(under_way) = leader.failover {
         return Ok(under_way.generation);
     }
-    let failover = failover::mark(group, None, Timestamp::now().as_microsecond().unsigned_abs());
+    let now = Timestamp::now().as_microsecond().unsigned_abs();
+    let failover = Failover { accepts_damage, ..failover::mark(group, None, now) };
     in_time("mark the volume", TIMEOUT, annotate(client, &object, json!({FAILOVER: failover}))).await?;
     Ok(failover.generation)
 }
@@ -183,7 +187,12 @@ async fn follow(client: &Client, leader: &str, generation: u64) -> Result<()> {
             return Ok(());
         }
         if let Some(abandoned) = leader.abandoned.filter(|abandoned| abandoned.generation >= generation) {
-            return Err(Error::new(format!("the volume stays on {}: {}", leader.node, abandoned.why)));
+            let error = Error::new(format!("the volume stays on {}: {}", leader.node, abandoned.why));
+            let hint = format!(
+                "bring {} back, which repairs the copy, or restore a backup. To go on with damaged data, add --accept-damage",
+                leader.node
+            );
+            return Err(if abandoned.why == DAMAGED { error.hint(hint) } else { error });
         }
     }
     Err(Error::new("the failover still waits for the old pods, the standby or the controllers")

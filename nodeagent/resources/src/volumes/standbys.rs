@@ -38,11 +38,16 @@ pub struct Standbys {
     comparisons: watch::Sender<HashMap<String, (String, u64, Comparison)>>,
     /// The last session for each copy on this node, by the name of its volume.
     pub incoming: Mutex<HashMap<String, Incoming>>,
-    /// Notified when a copy on this node has been created, or has got the first proof of a session.
+    /// Notified when a copy on this node has been created, or has got the first proof of a session or a verdict.
     pub changed: Notify,
 }
 
 impl Standbys {
+    /// Returns the last session for a copy on this node.
+    pub fn session(&self, name: &str) -> Incoming {
+        self.incoming.lock().get(name).cloned().unwrap_or_default()
+    }
+
     /// Notes a comparison for the volumes of a group. `None` means that they have to be compared again. A standby that stops
     /// responding still has the later writes that it has reported.
     pub fn note_comparison(&self, group: &[Volume], comparison: Option<Comparison>) {

@@ -6,6 +6,7 @@ mod incoming;
 pub mod last_update;
 mod outgoing;
 mod reports;
+mod verdicts;
 
 use std::sync::Arc;
 

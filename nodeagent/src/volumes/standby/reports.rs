@@ -17,13 +17,14 @@ use keelson_volume::standby::{NODE, REPORT, Report};
 use nodeagent_host::untrusted::blocking_within;
 use nodeagent_pods::context::Context;
 use nodeagent_resources::volumes::directories::owner_of;
-use nodeagent_resources::volumes::standbys::{Incoming, fetch, group_of};
+use nodeagent_resources::volumes::standbys::{Incoming, fetch};
 use nodeagent_volumes::kernel::boot_time;
 use nodeagent_volumes::standby::Copies;
 use serde_json::json;
 use tokio::sync::SetOnce;
 use tokio::time::{Instant, sleep};
 
+use super::verdicts::Verdicts;
 use crate::volumes::moves::Mover;
 
 const POLL: Duration = Duration::from_secs(2);
@@ -49,10 +50,6 @@ async fn on_disk<T: Send + 'static>(
     blocking_within(&format!("the standby copy {name}"), DISK_TIMEOUT, move || work(Copies(&images), &own)).await?
 }
 
-fn session(context: &Context, name: &str) -> Incoming {
-    context.provision.standbys.incoming.lock().get(name).cloned().unwrap_or_default()
-}
-
 /// Reports on the copies whenever they or their volumes change. The watch in `watched` outlives a restart of this loop, and a node
 /// that has never been a standby does not open it.
 pub async fn run(mover: &Mover, watched: &SetOnce<Informer<PersistentVolume>>) {
@@ -71,11 +68,11 @@ pub async fn run(mover: &Mover, watched: &SetOnce<Informer<PersistentVolume>>) {
         let _ = watched.set(Informer::start(&context.client, own, &context.process.shutdown));
     }
     let volumes = watched.wait().await;
-    let (mut changes, mut left_over) = (volumes.subscribe(), HashMap::new());
+    let (mut changes, mut left_over, mut verdicts) = (volumes.subscribe(), HashMap::new(), Verdicts::default());
     while volumes.synced().await {
         let (all, mut lags) = (Vec::from_iter(volumes.store().values().cloned()), Vec::new());
         for volume in &all {
-            match report(context, volumes, volume).await {
+            match report(context, volumes, volume, &mut verdicts).await {
                 Ok(lag) => lags.extend(claim_of(volume).zip(lag)),
                 Err(error) => {
                     tracing::info!(volume = volume.metadata.name, %error, "cannot report on a standby copy, trying again")
@@ -86,6 +83,7 @@ pub async fn run(mover: &Mover, watched: &SetOnce<Informer<PersistentVolume>>) {
         for (claim, lag) in lags {
             LAG.set(&[&claim.namespace, &claim.name].map(|text| text.as_deref().unwrap_or_default()), lag);
         }
+        verdicts.sweep(volumes);
         left_over = sweep(mover, volumes, &left_over).await;
         tokio::select! {
             batch = changes.batch() => if batch.is_none() { return },
@@ -100,6 +98,7 @@ async fn report(
     context: &Context,
     volumes: &Informer<PersistentVolume>,
     object: &PersistentVolume,
+    verdicts: &mut Verdicts,
 ) -> Result<Option<f64>, BoxError> {
     let volume = state_of(object);
     let claim = owner_of(object);
@@ -111,18 +110,9 @@ async fn report(
         Ok((copies.holding(name)?, copies.checks(name)?))
     };
     let (found, checks) = on_disk(context, &volume.name, read).await?;
-    let (holding, now) = (Holding { proof: session(context, &volume.name).proof, ..found }, boot_time());
+    let (holding, now) = (Holding { proof: context.provision.standbys.session(&volume.name).proof, ..found }, boot_time());
     let mut report = Report { checks, ..replica::report(&volume, &holding, now) };
-    if let Some(failover) = replica::awaited(&volume).cloned() {
-        let (group, mut proofs) = (group_of(volumes, &volume.name), Vec::new());
-        for incoming in group.iter().map(|member| session(context, &member.name)) {
-            incoming.over.cancel();
-            proofs.push(incoming.proof);
-        }
-        let now = boot_time();
-        let decide = move |copies: Copies<'_>, _: &str| copies.decide(&failover, &group, &proofs, now);
-        report.verdict = Some(on_disk(context, &volume.name, decide).await?);
-    }
+    report.verdict = verdicts.poll(context, volumes, &volume)?.or(report.verdict);
     if volume.report.as_ref() != Some(&report) {
         match annotate(&context.client, object, json!({REPORT: report})).await {
             // After a conflict, a newer version of the volume is on its way here.
@@ -148,7 +138,7 @@ async fn sweep(
     names.dedup();
     for name in names.into_iter().filter(|name| volumes.get("", name).is_none()) {
         // A primary that has died after a handover leaves its session open, and the copy locked.
-        let Incoming { over, generation, .. } = session(context, &name);
+        let Incoming { over, generation, .. } = context.provision.standbys.session(&name);
         if mover.volumes.get("", &name).is_some_and(|own| state_of(&own).generation() > generation) {
             over.cancel();
         }

@@ -4,12 +4,13 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
+use std::time::{Duration, Instant};
 
 use keelson_files::Durable;
 use keelson_volume::Volume;
 use keelson_volume::replica::{self, Holding, Record};
 use keelson_volume::retired::{Fate, Kind, Owner};
-use keelson_volume::standby::{Checks, Failover, GivenUp, Verdict};
+use keelson_volume::standby::{Checks, DAMAGED, Failover, GivenUp, Verdict};
 use xattr::FileExt as _;
 
 use super::journal::{self, read_record, write_record};
@@ -21,6 +22,9 @@ use crate::retired::{Area, owner};
 use crate::sized::pool::STANDBYS;
 use crate::sized::{GENERATION, Images, Slot};
 use crate::untrusted::if_found;
+
+/// A failover waits only so long while the copies of its group are read.
+const MAX_CHECK_IN_FAILOVER: Duration = Duration::from_secs(10);
 
 /// A copy's directory, locked against other threads and processes. Any journal was replayed or removed when the lock was taken.
 pub(super) struct Locked {
@@ -82,14 +86,17 @@ impl Copies<'_> {
         failover: &Failover,
         group: &[Volume],
         proofs: &[Option<replica::Proof>],
-        now: std::time::Duration,
+        now: Duration,
     ) -> io::Result<Verdict> {
         let (mut locks, mut holdings) = (Vec::new(), Vec::new());
         for (member, &proof) in group.iter().zip(proofs) {
             locks.push(self.lock(&member.name)?);
             holdings.push(Holding { proof, ..self.holding(&member.name)? });
         }
-        let verdict = replica::verdict(failover, group, &holdings, now);
+        let mut verdict = replica::verdict(failover, group, &holdings, now);
+        if verdict.outcome.is_ok() && !failover.accepts_damage && is_any_damaged(&locks)? {
+            verdict.outcome = Err(DAMAGED.to_owned());
+        }
         for member in group.iter().filter(|_| verdict.outcome.is_ok()) {
             if let Some((image, record)) = self.whole(&member.name)? {
                 write_record(&image, Some(&record.sealed(failover.generation)))?;
@@ -142,4 +149,19 @@ impl Copies<'_> {
         Area::new(&self.0.pool.create()?).retire_reflink(&locked.directory, name, Kind::Standby, Fate::Kept)?;
         write_record(&image, None)
     }
+}
+
+/// Checks the copies against their checksums. Each gets an equal share of the time, and what the earlier ones have left of theirs.
+fn is_any_damaged(copies: &[Locked]) -> io::Result<bool> {
+    let mut deadline = Instant::now();
+    for Locked { directory, .. } in copies {
+        deadline += MAX_CHECK_IN_FAILOVER / copies.len() as u32;
+        if let Some((image, _)) = image_files::image_in(directory)?
+            && let Some(mut sums) = Sums::find(directory, &image)?
+            && sums.find_damage(&image, deadline)?
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }

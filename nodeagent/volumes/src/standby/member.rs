@@ -69,6 +69,10 @@ impl Member {
         let room = images.pool.make_room(length.saturating_sub(image.metadata()?.len()))?;
         extents::fill(&image, length)?;
         drop(room);
+        // A crash may have come between a write in place and its checksums, and release 0.7.0 updates a copy without them.
+        if holding.record.as_ref().is_none_or(|record| record.lineage.is_none()) {
+            Sums::forget(&locked.directory)?;
+        }
         let (sums, is_whole) = (Sums::open(&images.pool, &locked.directory, &image, is_new)?, holding.record.is_some());
         let found_version = holding.record.filter(|it| it.generation == grant.generation).and_then(|it| it.version);
         Ok(Member { grant, generation, locked, image, length, is_whole, found_version, sums, is_disputed: false })

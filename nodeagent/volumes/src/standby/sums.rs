@@ -1,20 +1,22 @@
 //! The checksums of what a standby was sent: eight bytes for each block of its copy, in the file `.sums/VOLUME` of the pool.
 //!
-//! They only tell which of two copies that differ is damaged. A checksum that is outdated makes the standby seem damaged, and it is
-//! then sent the primary's block, as any update would.
+//! They tell which of two copies that differ is damaged, and whether a copy is fit for a failover. A whole copy gets its data and
+//! their checksums from one journal, so a crash leaves none of those outdated.
 
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
+use std::time::Instant;
 
+use jiff::Timestamp;
 use keelson_files::Durable;
 use keelson_volume::standby::Checks;
 use serde::{Deserialize, Serialize};
 use xattr::FileExt as _;
 
 use super::baseline::{Identity, identity};
-use super::protocol::Damaged;
+use super::protocol::{COMPARED_BYTES, Content, Damaged, read_pieces};
 use crate::extents;
 use crate::image_files;
 use crate::moves::protocol::Checksummer;
@@ -139,5 +141,32 @@ impl Sums {
             }
         }
         Ok(blamed)
+    }
+
+    /// Reads the image until the deadline, beginning with what has gone unchecked the longest, and returns true if it is damaged. A
+    /// whole check is then due, which repairs the copy when its primary returns.
+    pub fn find_damage(&mut self, image: &File, deadline: Instant) -> io::Result<bool> {
+        let covered = self.file.metadata()?.len() / SUM_BYTES as u64 * BLOCK_BYTES as u64;
+        let length = image.metadata()?.len().min(covered);
+        let (next, mut is_damaged) = (self.state.next.min(length), false);
+        for range in [next..length, 0..next].into_iter().flat_map(|part| extents::split(part, COMPARED_BYTES)) {
+            read_pieces(image, range, |offset, content| {
+                is_damaged |= match content {
+                    Content::Unwritten => false,
+                    Content::Data(data) => self.blame(offset, data)? == Damaged::Standby,
+                    Content::Unreadable => true,
+                };
+                Ok(())
+            })?;
+            if is_damaged {
+                let damaged_at = Some(Timestamp::now().as_second());
+                (self.state.next, self.state.checks) = (0, Checks { checked_at: None, damaged_at });
+                return self.store_state().map(|()| true);
+            }
+            if Instant::now() >= deadline {
+                break;
+            }
+        }
+        Ok(false)
     }
 }

@@ -11,7 +11,7 @@ use keelson_volume::moves::Arrival;
 use keelson_volume::outdated::{self, Held, Provenance};
 use keelson_volume::replica::{self, Grant, Offer};
 use keelson_volume::retired::{Fate, Kind};
-use keelson_volume::standby::{Freshness, GivenUp, Pair, SetAside};
+use keelson_volume::standby::{DAMAGED, Failover, Freshness, GivenUp, Pair, SetAside};
 use keelson_volume::{Volume, failover};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
@@ -337,6 +337,40 @@ fn a_damaged_standby_is_repaired_and_its_checked_state_is_kept() -> io::Result<(
         assert_eq!(run(Command::Check), Notice::Checked(Some(Checked { total: 16 << 20, ..Checked::default() })));
     });
     assert_eq!(retired(&b, Kind::CheckedStandby), fates);
+    Ok(())
+}
+
+fn fail_over(standby: &Node, accepts_damage: bool) -> Result<(), String> {
+    let failover = Failover { accepts_damage, ..failover::mark(&group(), None, 7) };
+    Copies(&standby.images).decide(&failover, &group(), &[None; 2], Duration::ZERO).unwrap().outcome.map(drop)
+}
+
+#[test]
+fn a_damaged_standby_takes_over_only_if_a_person_accepts_that() {
+    let (a, b) = synced_pair();
+    let damage = || b.images.find(&Slot::Standby("w".into())).unwrap().unwrap().0.write_all_at(b"damage", 70_000).unwrap();
+    assert_eq!(commands(&a, &b, check), []);
+    damage();
+    assert_eq!([fail_over(&b, false), fail_over(&b, false)], [Err(DAMAGED.to_owned()), Err(DAMAGED.to_owned())]);
+    // The copies are not sealed, and the next session repairs them without waiting for the daily check.
+    commands(&a, &b, |run| {
+        run(UPDATE);
+        assert!(matches!(run(Command::Check), Notice::Checked(Some(it)) if it.damage == [(1, Damaged::Standby)]));
+        run(UPDATE);
+    });
+    assert_eq!(fail_over(&b, false), Ok(()));
+    damage();
+    assert_eq!(fail_over(&b, true), Ok(()));
+}
+
+#[test]
+fn checksums_that_a_crash_has_lost_do_not_pass_for_damage() -> io::Result<()> {
+    let (a, b) = synced_pair();
+    // The first copy was interrupted after its data had reached the disk, and before the checksums did.
+    journal::write_record(&b.images.find(&Slot::Standby("w".into()))?.unwrap().0, None)?;
+    b.shell("dd if=/dev/zero of=disk/volumes/.sized/pool/.sums/w bs=4096 count=1 conv=notrunc status=none");
+    assert!(matches!(session(&a, &b, |update| update()), Notice::Updated(..500_000)));
+    assert_eq!(fail_over(&b, false), Ok(()));
     Ok(())
 }
 

@@ -51,6 +51,12 @@ pub fn outlast_a_restore_from_before_a_move() -> Result<()> {
     Ok(())
 }
 
+/// The damaged standby is repaired when its primary returns, and then takes over.
+pub fn outlast_a_damaged_standby() -> Result<()> {
+    assert!(play(&[Step::FailOverToDamage, Step::FailOver])?.is_empty());
+    Ok(())
+}
+
 /// `PLAY` has the steps of a failed sequence, as that prints them, and takes the place of the seeds.
 pub fn seeded() -> Result<()> {
     if let Ok(steps) = std::env::var("PLAY") {

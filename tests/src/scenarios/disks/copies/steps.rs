@@ -9,7 +9,7 @@ use super::super::volume_moves::volume;
 use super::super::{images_of, start};
 use super::administrator::delete_claim;
 use super::site::{NODES, Site};
-use crate::harness::{Result, eventually, require};
+use crate::harness::{Machine, Result, eventually, require};
 
 /// A number chooses one of the cluster's backups.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -27,6 +27,8 @@ pub enum Step {
     MoveFromDamageAfterCut,
     PowerCut,
     FailOver,
+    /// Bytes of the standby are flipped while the primary is off, and a failover is tried before that returns.
+    FailOverToDamage,
     /// The cluster is restored before the old primary returns.
     FailOverAndRestore(usize),
     RollBack,
@@ -49,7 +51,7 @@ pub enum Step {
 }
 
 impl Step {
-    pub fn all(chance: &mut impl RngExt) -> [Step; 21] {
+    pub fn all(chance: &mut impl RngExt) -> [Step; 22] {
         use Step::*;
         let backup = chance.random_range(0..12);
         [
@@ -63,6 +65,7 @@ impl Step {
             MoveFromDamageAfterCut,
             PowerCut,
             FailOver,
+            FailOverToDamage,
             FailOverAndRestore(backup),
             RollBack,
             RollBackAndFailOver,
@@ -85,7 +88,11 @@ impl Step {
             Step::BackUp => site.back_up(""),
             Step::Restore(backup) => restore(site, backup),
             Step::Move => move_away(site, home),
-            Step::MoveToDamage => damage_standby(site, 1 - home).and_then(|()| move_away(site, home)),
+            Step::MoveToDamage => {
+                pair(site)?;
+                let row = site.replicate_row()?;
+                damage_standby(&site.workers[1 - home].0, &row).and_then(|()| move_away(site, home))
+            }
             Step::MoveFromDamage => {
                 pair(site)?;
                 let row = site.replicate_row()?;
@@ -94,6 +101,7 @@ impl Step {
             Step::MoveFromDamageAfterCut => damage_and_cut(site, home).and_then(|()| move_away(site, home)),
             Step::PowerCut => site.switch_off(home).and_then(|()| site.switch_on(home)),
             Step::FailOver => fail_over(site, home).and_then(|()| site.switch_on(home)),
+            Step::FailOverToDamage => try_damaged_standby(site, home),
             Step::FailOverAndRestore(backup) => {
                 fail_over(site, home)?;
                 restore(site, backup).and_then(|()| site.switch_on(home))
@@ -130,9 +138,7 @@ fn move_away(site: &Site, home: usize) -> Result<()> {
     site.keelson(&format!("volume move db --to {}", NODES[1 - home])).map(drop)
 }
 
-fn damage_standby(site: &mut Site, standby: usize) -> Result<()> {
-    pair(site)?;
-    let (row, machine) = (site.replicate_row()?, &site.workers[standby].0);
+fn damage_standby(machine: &Machine, row: &str) -> Result<()> {
     let places = format!("grep -zaboH {row} {}/*/.standby/*/filesystem | tr '\\0:' '\\n '", images_of(machine));
     let overwrite = "printf ROW | dd of=$image seek=$offset bs=1 conv=notrunc,fsync status=none";
     machine.shell(&format!("{places} | while read image offset _; do {overwrite}; done")).map(drop)
@@ -158,6 +164,17 @@ fn fail_over(site: &mut Site, home: usize) -> Result<()> {
     site.switch_off(home)?;
     site.keelson("volume failover db --machine-is-off")?;
     site.write_row().map(drop)
+}
+
+fn try_damaged_standby(site: &mut Site, home: usize) -> Result<()> {
+    pair(site)?;
+    let row = site.replicate_row()?;
+    site.switch_off(home)?;
+    damage_standby(&site.workers[1 - home].0, &row)?;
+    assert_fails(site.keelson("volume failover db --machine-is-off"), "add --accept-damage");
+    site.switch_on(home)?;
+    let search = format!("! grep -qzF {} {}/*/.standby/*/filesystem", row.replacen("row", "ROW", 1), images_of(&site.workers[1 - home].0));
+    eventually("the standby is repaired", || site.workers[1 - home].0.shell(&search)).map(drop)
 }
 
 fn roll_back(site: &mut Site, before: impl FnOnce(&mut Site) -> Result<()>) -> Result<()> {
