@@ -11,7 +11,7 @@ use keelson_objects::storage::directories::NODE;
 use keelson_volume::moves::{self, Stage};
 use keelson_volume::retired::Retired;
 use keelson_volume::standby::Checks;
-use keelson_volume::{Summary, Volume};
+use keelson_volume::{State, Summary, Volume};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -141,9 +141,9 @@ pub(crate) async fn claims(remote: &Remote, namespace: &str) -> Result<Vec<Claim
     Ok(claims)
 }
 
-/// Returns what is being done to the claim's volume, or else the claim's phase.
+/// Returns the state of the claim's volume, or else the claim's phase.
 fn status<'a>(claim: &'a Value, volume: &Volume) -> &'a str {
-    let state = volume.states().find_map(keelson_volume::State::status);
+    let state = volume.states().chain(volume.is_missing().then_some(State::Lost)).find_map(State::status);
     state.or(claim["status"]["phase"].as_str()).unwrap_or_default()
 }
 

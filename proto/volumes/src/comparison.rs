@@ -345,7 +345,7 @@ mod tests {
 
     #[test]
     fn a_later_volume_of_the_claim_is_newer_unless_the_cluster_knows_it() {
-        let claim = |name: &str, since| Owner { namespace: "n".into(), name: name.into(), uid: String::new(), since };
+        let claim = |name: &str, since| Owner { name: name.into(), since, ..Owner::default() };
         for (owner, is_known, is_newer) in [
             (claim("db", Some(20)), false, true),
             (claim("db", Some(20)), true, false),

@@ -60,7 +60,7 @@ pub enum Fate {
 }
 
 /// The claim for which a node last had a copy, or the VolumeSnapshot that the copy was.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Owner {
     pub namespace: String,
     pub name: String,
@@ -68,6 +68,9 @@ pub struct Owner {
     /// When the claim's PersistentVolume was created, in seconds since the epoch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<i64>,
+    /// The capacity of that PersistentVolume, as a quantity.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub capacity: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -124,7 +127,7 @@ mod tests {
 
     #[test]
     fn a_deletion_counts_only_for_the_claim_that_had_the_data_last() {
-        let owner = Owner { namespace: "a".into(), name: "data".into(), uid: "2".into(), since: None };
+        let owner = Owner { namespace: "a".into(), name: "data".into(), uid: "2".into(), ..Owner::default() };
         for (has_period, claim, expected) in
             [(true, "2", None), (false, "2", Some(Fate::Released)), (true, "1", Some(Fate::Kept))]
         {

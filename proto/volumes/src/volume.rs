@@ -211,9 +211,14 @@ impl Volume {
         self.survey.as_ref().is_some_and(|survey| survey.newer.is_some() && survey.generation != self.generation())
     }
 
+    /// Returns true if the primary no longer has a copy, and the volume has no standby.
+    pub fn is_missing(&self) -> bool {
+        self.remembered().is_some_and(|it| it.is_missing)
+    }
+
     /// Returns true if the primary's copy is missing, or lacks writes that the volume remembers.
     pub fn has_lost_writes(&self) -> bool {
-        self.remembered().is_some_and(|it| it.is_lost || it.is_missing)
+        self.has_older_disk() || self.is_missing()
     }
 
     /// Returns true if the cluster or the primary has gone back in time, and nodes have yet to say whether they have a newer copy.

@@ -107,10 +107,10 @@ fn outdated(inquiry: &Inquiry, claim: &Claim) -> Option<Problem> {
     let volume = keelson_volume::Volume::of_value(&inquiry.get(VOLUMES, "", name).found()?);
     match volume.newer_copy() {
         Some(newer) => {
-            let cause = match volume.remembered() {
-                _ if newer.is_other_volume => LaterVolume,
-                Some(remembered) if remembered.is_missing => OnlyCopy,
-                _ => NewerCopy,
+            let cause = match newer.is_other_volume {
+                true => LaterVolume,
+                false if volume.is_missing() => OnlyCopy,
+                false => NewerCopy,
             };
             Some(cause(newer.node.clone(), newer.id.clone().unwrap_or("ID".into())).of(claim))
         }

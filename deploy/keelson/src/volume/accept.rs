@@ -36,6 +36,10 @@ pub async fn command(client: &Client, options: &Options) -> Result<()> {
     let key = options.claim.key();
     let asked = state_of(&Bound::read(client, &key).await?.volume);
     match asked.hold() {
+        _ if asked.is_missing() => {
+            return Err(Error::new(format!("nothing was changed, because {} has no copy of {key}", asked.node))
+                .hint(format!("`keelson why pvc/{} -n {}` has the choices", key.name, key.namespace)));
+        }
         Some(State::Outdated | State::Unconfirmed) if asked.moves.left_for().is_none() => {}
         Some(State::Behind) => {
             return Err(Error::new(format!("{key} is {}", State::Behind))

@@ -183,7 +183,9 @@ fn common_spec(copy: &Retired) -> (Value, Value) {
         "storageClassName": if copy.shape.is_some() { sized::CLASS } else { DIRECTORY_CLASS },
         "volumeMode": copy.shape.map_or(Mode::Filesystem, |shape| shape.mode),
     });
-    (spec, json!({"storage": format!("{}Mi", bytes.div_ceil(1 << 20).max(1))}))
+    // A directory has no size of its own. With that of its old claim, the manifest of that claim applies to the new one.
+    let earlier = copy.owner.as_ref().and_then(|owner| owner.capacity.clone()).filter(|_| copy.shape.is_none());
+    (spec, json!({"storage": earlier.unwrap_or_else(|| format!("{}Mi", bytes.div_ceil(1 << 20).max(1)))}))
 }
 
 fn new_claim(copy: &Retired, key: &ObjectKey, volume: &str) -> Value {

@@ -213,12 +213,13 @@ impl Directories {
 
 /// Returns the claim or the VolumeSnapshot of a reference, unless that is only a reservation.
 pub fn owner(ObjectReference { namespace, name, uid, .. }: &ObjectReference) -> Option<Owner> {
-    Some(Owner { namespace: namespace.clone()?, name: name.clone()?, uid: uid.clone()?, since: None })
+    Some(Owner { namespace: namespace.clone()?, name: name.clone()?, uid: uid.clone()?, ..Owner::default() })
 }
 
 pub fn owner_of(volume: &PersistentVolume) -> Option<Owner> {
     let since = volume.metadata.creation_timestamp.as_ref().map(|time| time.0.as_second());
-    Some(Owner { since, ..owner(claim_of(volume)?)? })
+    let capacity = volume.spec.as_ref().and_then(|spec| Some(spec.capacity.as_ref()?.get("storage")?.0.clone()));
+    Some(Owner { since, capacity, ..owner(claim_of(volume)?)? })
 }
 
 /// Returns a volume's name and UID.

@@ -110,7 +110,8 @@ async fn report(
         Ok((copies.holding(name)?, copies.checks(name)?))
     };
     let (found, checks) = on_disk(context, &volume.name, read).await?;
-    let (holding, now) = (Holding { proof: context.provision.standbys.session(&volume.name).proof, ..found }, boot_time());
+    let (holding, now) =
+        (Holding { proof: context.provision.standbys.session(&volume.name).proof, ..found }, boot_time());
     let mut report = Report { checks, ..replica::report(&volume, &holding, now) };
     report.verdict = verdicts.poll(context, volumes, &volume)?.or(report.verdict);
     if volume.report.as_ref() != Some(&report) {

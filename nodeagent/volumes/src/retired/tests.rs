@@ -11,7 +11,7 @@ use crate::sized::{Deletion, Slot};
 const MIB: u64 = 1 << 20;
 
 fn owner(uid: &str) -> Owner {
-    Owner { namespace: "shop".into(), name: "data".into(), uid: uid.into(), since: None }
+    Owner { namespace: "shop".into(), name: "data".into(), uid: uid.into(), ..Owner::default() }
 }
 
 fn kinds(node: &Node) -> Vec<(Kind, Fate)> {

@@ -348,7 +348,8 @@ fn fail_over(standby: &Node, accepts_damage: bool) -> Result<(), String> {
 #[test]
 fn a_damaged_standby_takes_over_only_if_a_person_accepts_that() {
     let (a, b) = synced_pair();
-    let damage = || b.images.find(&Slot::Standby("w".into())).unwrap().unwrap().0.write_all_at(b"damage", 70_000).unwrap();
+    let damage =
+        || b.images.find(&Slot::Standby("w".into())).unwrap().unwrap().0.write_all_at(b"damage", 70_000).unwrap();
     assert_eq!(commands(&a, &b, check), []);
     damage();
     assert_eq!([fail_over(&b, false), fail_over(&b, false)], [Err(DAMAGED.to_owned()), Err(DAMAGED.to_owned())]);

@@ -41,7 +41,7 @@ pub fn come_back_as_claims() -> Result<()> {
     start(&server, "up")?;
     prepare(&server)?;
     let mut small = claim("db");
-    small["spec"]["resources"]["requests"]["storage"] = "1Mi".into();
+    small["spec"]["resources"]["requests"]["storage"] = "2M".into();
     create(&server, "persistentvolumeclaims", &small)?;
     create_stateful_set(&server, &pod("db", &image, "node-1"))?;
     run("echo directory >/data/mark")?;
@@ -74,6 +74,7 @@ pub fn come_back_as_claims() -> Result<()> {
     assert_fails(keelson(&format!("volume recover {}", discarded.id)), "the claim default/db exists");
     assert_eq!(recover(&server, &discarded, "discarded", &image, "node-1")?, "latest");
     assert_eq!(recover(&server, &wait_for(&server, Kind::Converted)?, "plain", &image, "node-1")?, "directory");
+    assert_eq!(server.kubectl("get pvc plain --output=jsonpath={.spec.resources.requests.storage}")?, "2M");
 
     server.kubectl("delete volumesnapshot s")?;
     let [snapshot] = eventually("the snapshot is retired", || {

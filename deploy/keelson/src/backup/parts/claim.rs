@@ -1,8 +1,8 @@
 //! Restores one claim, always into a new volume.
 
-use k8s_openapi::api::core::v1::{Namespace, PersistentVolumeClaim, Pod};
+use k8s_openapi::api::core::v1::{Namespace, ObjectReference, PersistentVolume, PersistentVolumeClaim, Pod};
 use keelson_cli::{Error, Result, retry, say};
-use keelson_client::storage::volume_name;
+use keelson_client::storage::{claim_of, volume_name};
 use keelson_client::{DeleteOptions, ListOptions};
 use keelson_objects::meta;
 use keelson_supervisor::backup::verify;
@@ -65,7 +65,24 @@ pub async fn restore(target: &Target<'_>, backup: &Layout, record: &Record) -> R
         say!("The same command goes on with the volume {new}. To give up, delete that and any claim that names it.")
     })?;
     say!("Restored the claim {namespace}/{name}.");
+    for earlier in target.volumes.values().filter(|volume| is_left_by(volume, namespace, name, present.as_ref())) {
+        say!(
+            "The volume {} of an earlier claim of that name may have newer data than the backup. Before it is erased, see \
+             \"Get a deleted claim's data back\" in docs/tasks/storage.md.",
+            plan::name(&earlier.metadata)
+        );
+    }
     Ok(())
+}
+
+/// Returns true if the volume still has the data of a deleted claim of this name. The volume may not be Released yet.
+fn is_left_by(volume: &PersistentVolume, namespace: &str, name: &str, present: Option<&PersistentVolumeClaim>) -> bool {
+    let is_earlier = |claim: &ObjectReference| {
+        (claim.namespace.as_deref(), claim.name.as_deref()) == (Some(namespace), Some(name))
+            && claim.uid.is_some()
+            && present.is_none_or(|present| present.metadata.uid != claim.uid)
+    };
+    claim_of(volume).is_some_and(is_earlier) && volume.metadata.deletion_timestamp.is_none()
 }
 
 /// Returns the claim from the backup's store, with its field managers. Its data is restored also if the store cannot be decrypted here.

@@ -136,7 +136,7 @@ pub fn in_parts() -> Result<()> {
     })?;
     assert_eq!([text_of("db")?, server.shell(&format!("cat {earlier}/a/f"))?], ["then\n", "now\n"]);
     server.kubectl("delete pvc log")?;
-    keelson("restore $SAFE/one --claim=default/log")?;
+    assert_says(&keelson("restore $SAFE/one --claim=default/log")?, "may have newer data than the backup");
     ["db", "log"]
         .iter()
         .try_for_each(|name| apply_as_helm(&site, &server, &format!("PersistentVolumeClaim/{name}"), "v2"))

@@ -51,9 +51,9 @@ pub fn outlast_a_restore_from_before_a_move() -> Result<()> {
     Ok(())
 }
 
-/// The damaged standby is repaired when its primary returns, and then takes over.
-pub fn outlast_a_damaged_standby() -> Result<()> {
-    assert!(play(&[Step::FailOverToDamage, Step::FailOver])?.is_empty());
+/// The volume's folder is missing at first. Later the damaged standby is repaired when its primary returns, and then takes over.
+pub fn outlast_damage() -> Result<()> {
+    assert!(play(&[Step::LateDisk, Step::FailOverToDamage, Step::FailOver])?.is_empty());
     Ok(())
 }
 

@@ -173,7 +173,11 @@ fn try_damaged_standby(site: &mut Site, home: usize) -> Result<()> {
     damage_standby(&site.workers[1 - home].0, &row)?;
     assert_fails(site.keelson("volume failover db --machine-is-off"), "add --accept-damage");
     site.switch_on(home)?;
-    let search = format!("! grep -qzF {} {}/*/.standby/*/filesystem", row.replacen("row", "ROW", 1), images_of(&site.workers[1 - home].0));
+    let search = format!(
+        "! grep -qzF {} {}/*/.standby/*/filesystem",
+        row.replacen("row", "ROW", 1),
+        images_of(&site.workers[1 - home].0)
+    );
     eventually("the standby is repaired", || site.workers[1 - home].0.shell(&search)).map(drop)
 }
 
@@ -242,6 +246,11 @@ fn start_without_volumes(site: &mut Site, home: usize) -> Result<()> {
         let said = site.why();
         require(said.contains(" is missing") || said.contains("or the disk of"), said)
     })?;
+    eventually("the volume is listed as unusable", || {
+        let listed = site.keelson("volumes")?;
+        require(listed.contains(" Lost ") || listed.contains(" Outdated "), listed)
+    })?;
+    assert_fails(site.keelson("volume accept db"), "nothing was changed");
     restart_after(site, home, "mv volumes $(mktemp -d early.XXX) && mv volumes.late volumes")?;
     eventually("the pod runs again", || site.in_pod("true")).map(drop)
 }
