@@ -29,6 +29,26 @@ impl Responses {
     fn own_copy(&self, volume: &Volume) -> Option<&Held> {
         self.copies.get(&volume.node)?.iter().find(|held| held.volume == volume.name && held.role == Role::Primary)
     }
+
+    /// Returns the copies that compete for the place of a volume with this claim, whether they are newer or not.
+    fn rivals_of(&self, volume: &Volume, claim: Option<&Owner>) -> Vec<Newer> {
+        let mut rivals = Vec::new();
+        for (node, copies) in &self.copies {
+            for held in copies.iter().filter(|held| held.is_valid() && !held.is_in_use(node, volume)) {
+                rivals.extend(held.as_rival_of(volume, claim, &self.known).map(|provenance| Newer {
+                    node: node.clone(),
+                    id: held.id.clone(),
+                    provenance,
+                    is_other_volume: held.volume != volume.name,
+                }));
+            }
+        }
+        rivals
+    }
+
+    fn is_down(&self, node: &str) -> bool {
+        !self.copies.contains_key(node) && !self.awaited.contains(node) && !self.given_up.contains(node)
+    }
 }
 
 /// Returns what is to be remembered of a primary that has this copy, or none. The volume must have been read before the copy.
@@ -157,6 +177,13 @@ pub fn survey(volume: &Volume, claim: Option<&Owner>, responses: &Responses) -> 
     if is_lost && !before.is_lost {
         before = Survey { heard: BTreeSet::new(), is_complete: false, ..before };
     }
+    // The volume's own node may never return, so a person has to learn of a copy to which the volume had been switched.
+    if responses.is_down(&volume.node) && !before.is_complete && before.newer.is_none() {
+        let latest = responses.rivals_of(volume, claim).into_iter().max_by_key(|rival| rival.provenance.generation);
+        if let Some(newer) = latest.filter(|latest| latest.provenance.generation > volume.generation()) {
+            return Some(Survey { newer: Some(newer), generation: volume.generation(), is_lost, ..before });
+        }
+    }
     let (at_home, own) = (responses.copies.get(&volume.node), responses.own_copy(volume));
     // The copy to which the volume is on its way is no rival. A person who was told to recover it would delete the claim for nothing.
     let has_left = at_home.into_iter().flatten().any(|held| held.is_departure_of(volume));
@@ -170,18 +197,8 @@ pub fn survey(volume: &Volume, claim: Option<&Owner>, responses: &Responses) -> 
     });
     // What a person has done on a node since it was heard is their choice.
     let is_open = is_in_doubt(volume);
-    let mut rivals = Vec::new();
-    for (node, copies) in responses.copies.iter().filter(|(node, _)| is_open || !before.heard.contains(*node)) {
-        for held in copies.iter().filter(|held| held.is_valid() && !held.is_in_use(node, volume)) {
-            let provenance = held.as_rival_of(volume, claim, &responses.known);
-            rivals.extend(provenance.map(|provenance| Newer {
-                node: node.clone(),
-                id: held.id.clone(),
-                provenance,
-                is_other_volume: held.volume != volume.name,
-            }));
-        }
-    }
+    let mut rivals = responses.rivals_of(volume, claim);
+    rivals.retain(|rival| is_open || !before.heard.contains(&rival.node));
     // A copy that was found counts also when its node has stopped, or when it has become another claim.
     if let Some(mut found) = before.newer.clone() {
         // Only a person gives it up. A failover does not, unless the copy is of a release without lineages.
@@ -268,6 +285,19 @@ mod tests {
         ] {
             let said = responses([("a", Role::Primary, own.clone()), ("b", Role::Retired, other.clone())]);
             assert_eq!(after(&restored(), &said).hold(), is_outdated.then_some(State::Outdated), "{own:?} {other:?}");
+        }
+    }
+
+    #[test]
+    fn a_later_copy_is_named_while_the_own_node_is_down_and_compared_when_that_returns() {
+        let later = Lineage::new(1).branch(2);
+        let leftover = ("b", Role::Primary, copy(7, &later));
+        let slow = Responses { awaited: ["a".to_owned()].into(), ..responses([leftover.clone()]) };
+        assert_eq!(after(&restored(), &slow).hold(), Some(State::Unconfirmed));
+        let named = after(&restored(), &responses([leftover.clone()]));
+        assert_eq!(named.newer_copy().map(|newer| newer.node.as_str()), Some("b"));
+        for (own, hold) in [(copy(0, &Lineage::new(1)), Some(State::Outdated)), (copy(9, &later.branch(3)), None)] {
+            assert_eq!(after(&named, &responses([("a", Role::Primary, own), leftover.clone()])).hold(), hold);
         }
     }
 
