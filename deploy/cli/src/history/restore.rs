@@ -276,6 +276,7 @@ fn about_data(claim: &Value, volume: &Value, is_given: bool) -> String {
         false if is_kept(volume) => {
             format!("{lost}. The volume {name} is kept for the earlier namespace; see docs/tasks/storage.md")
         }
+        false if volume.is_null() => format!("{lost}. `keelson volumes` may list the old data as a retired copy"),
         false => lost,
     }
 }

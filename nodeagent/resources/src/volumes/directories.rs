@@ -202,13 +202,21 @@ impl Directories {
         }
         let deletion = Deletion {
             name: identity(volume)[0],
-            has_period: kept::period_in(&volume.metadata.annotations).is_some(),
+            has_period: has_had_period(volume),
             claim: claim_of(volume).and_then(|claim| claim.uid.as_deref()),
             has_rival: state_of(volume).newer_copy().is_some(),
         };
         self.images().delete_volume(deletion).map_err(Failure::at("remove", &path))?;
         Ok(true)
     }
+}
+
+/// Returns true if a deleted volume was kept after its claim, or was not meant to be. One that was deleted while it was bound has
+/// skipped its period, and its pods may have written to it for long after that.
+fn has_had_period(volume: &PersistentVolume) -> bool {
+    let released = volume.status.as_ref().and_then(|status| status.last_phase_transition_time.as_ref());
+    let was_bound = volume.metadata.deletion_timestamp.as_ref() < released;
+    kept::period_in(&volume.metadata.annotations).is_some_and(|period| period.is_zero() || !was_bound)
 }
 
 /// Returns the claim or the VolumeSnapshot of a reference, unless that is only a reservation.
@@ -261,6 +269,20 @@ mod tests {
         });
         keelson_objects::patch::merge_patch(&mut volume, &change);
         serde_json::from_value(volume).expect("a volume")
+    }
+
+    #[test]
+    fn a_volume_that_was_deleted_while_it_was_bound_is_retired() {
+        for (released, retired) in [("2025-12-31T23:59:59Z", 0), ("2026-01-01T00:00:01Z", 1)] {
+            let root = tempfile::tempdir().expect("a directory");
+            let directories = Directories::new(root.path(), "a");
+            let metadata = json!({"annotations": {kept::KEEP_DELETED: "24h"}});
+            let change = json!({"metadata": metadata, "status": {"lastPhaseTransitionTime": released}});
+            let deleted = volume(root.path(), "pvc-1", change);
+            directories.ensure(&deleted).expect("made");
+            assert!(directories.remove(&deleted).expect("removed"));
+            assert_eq!(directories.images().pool.retirement().list().expect("listed").len(), retired, "{released}");
+        }
     }
 
     #[test]
