@@ -22,7 +22,7 @@ pub async fn run(context: &Context, pods: &Directory, volumes: &Informer<Persist
             let Some(hold) = volume.hold() else { continue };
             // A volume that has left follows its data by itself.
             if hold == State::Outdated && before.get(&volume.name) != Some(&hold) && volume.moves.left_for().is_none() {
-                let message = format!("The volume is {hold}. No new pod gets it, and `keelson why` has the choices");
+                let message = format!("No new pod gets the volume, which is {hold}");
                 context.recorder.warning(&subject(&object), "VolumeOutdated", message);
             }
             held.insert(volume.name, hold);

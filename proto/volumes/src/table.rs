@@ -64,8 +64,8 @@ impl State {
             State::Busy(Move, Phase::Requested) => &[Grow, Snapshot, Pair, Unpair, Move, FailOver, Restore],
             State::Busy(Move, Phase::Prepare | Phase::StopPods) => &[Snapshot, FailOver, Restore],
             State::Busy(RollBack, _) => &[Snapshot, Clone, Pair, Unpair, FailOver, Restore],
-            State::Behind | State::Outdated => &[Snapshot, Clone, Unpair, FailOver, Restore],
-            State::Unconfirmed => &[Snapshot, Clone, Pair, Unpair, Convert, FailOver, Restore],
+            State::Behind | State::Outdated => &[Snapshot, Unpair, FailOver, Restore],
+            State::Unconfirmed => &[Snapshot, Pair, Unpair, Convert, FailOver, Restore],
             State::Lost => &[FailOver, Restore],
             State::Busy(Move | Convert | FailOver | Restore, _) | State::Unreadable(_) => &[Restore],
         };
@@ -114,7 +114,7 @@ impl fmt::Display for State {
             State::Busy(Restore, _) => "being restored",
             State::Lost => "lost on its node",
             State::Behind => "older than its standby",
-            State::Outdated => "older than it has been, until `keelson volume accept` says that it may go on",
+            State::Outdated => "older than it has been (`keelson why` on its claim has the choices)",
             State::Unconfirmed => "waiting for other nodes, which may have newer data since the cluster was restored",
         })
     }

@@ -38,7 +38,7 @@ pub async fn fill_namespace(
         let (result, note) = match revive::fate(&named, &object) {
             Fate::Derived | Fate::LeftToOperator => continue,
             Fate::Finished => ("skipped", "it had finished, and would run again"),
-            Fate::Erased => ("skipped", "a backup has no data of snapshots"),
+            Fate::Snapshot => ("skipped", "a backup has no data of snapshots"),
             Fate::Restored if named.resource.is_empty() => ("failed", "the cluster has no such kind"),
             Fate::Restored if original != namespace && routes_traffic(&named) => {
                 ("skipped", "a copy must not get the original's requests")

@@ -6,6 +6,7 @@ use keelson_objects::storage::kept::UNDELETED_FROM;
 use keelson_objects::storage::{BETA_PROVISIONER, PROVISIONER, sized, snapshots};
 use keelson_objects::{keys, meta};
 use keelson_volume::image;
+use keelson_volume::standby::SET_ASIDE;
 use serde_json::Value;
 
 use super::named::Named;
@@ -153,8 +154,8 @@ pub enum Fate {
     LeftToOperator,
     /// It would run a second time.
     Finished,
-    /// It is a snapshot, whose data went with it. A new one would have the present data under the name of the earlier.
-    Erased,
+    /// It is a snapshot, whose data went with it. A new one would have the present data under the name of the earlier, or none.
+    Snapshot,
 }
 
 pub fn fate(named: &Named, object: &Value) -> Fate {
@@ -185,7 +186,9 @@ pub fn fate(named: &Named, object: &Value) -> Fate {
         {
             Fate::Finished
         }
-        (snapshots::GROUP, "volumesnapshots") if is_of_claim(object) => Fate::Erased,
+        (snapshots::GROUP, "volumesnapshots") if is_of_claim(object) || meta::label(object, SET_ASIDE).is_some() => {
+            Fate::Snapshot
+        }
         _ => Fate::Restored,
     }
 }
@@ -266,9 +269,11 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_of_a_claim_is_not_offered_like_a_finished_job() {
-        let snapshot = json!({ "spec": { "source": { "persistentVolumeClaimName": "data" } } });
-        assert_eq!(fate(&named(snapshots::GROUP, "volumesnapshots", "before"), &snapshot), Fate::Erased);
+    fn a_snapshot_is_not_offered_like_a_finished_job() {
+        let of_claim = json!({ "spec": { "source": { "persistentVolumeClaimName": "data" } } });
+        for snapshot in [of_claim, json!({ "metadata": { "labels": { SET_ASIDE: "true" } } })] {
+            assert_eq!(fate(&named(snapshots::GROUP, "volumesnapshots", "before"), &snapshot), Fate::Snapshot);
+        }
     }
 
     #[test]

@@ -134,7 +134,7 @@ async fn choose(
                     .to_owned()
             }
             Fate::Finished => "it had finished, and would run again; undelete it by its name for that".to_owned(),
-            Fate::Erased => "the data of a deleted snapshot cannot come back".to_owned(),
+            Fate::Snapshot => "a deleted snapshot cannot come back. For a day, `keelson volumes` lists the data of a sized one, and `keelson volume recover` makes a claim of it".to_owned(),
         };
         skip(named, meta::kind(&object), note);
     }
