@@ -46,4 +46,4 @@ use apiserver_explain as explain;
 use apiserver_history as history;
 use apiserver_listeners::{monitoring, peers};
 use apiserver_storage::encryption;
-use controllers::{basics, bootstrap, credentials, custom, repair, restored, roles, survey};
+use controllers::{basics, bootstrap, credentials, custom, last_copies, repair, restored, roles, survey};

@@ -19,7 +19,7 @@ use crate::{
     credentials,
     custom::Custom,
     encryption::{self, Encryption, StoredResource},
-    kinds,
+    kinds, last_copies,
     listeners::{
         self,
         gate::{self, Gate},
@@ -189,6 +189,7 @@ pub(crate) async fn serve(
         Box::pin(supervised!("credentials", credentials::keep(&cluster, &options))),
         Box::pin(supervised!("service-repair", repair::keep(&cluster))),
         Box::pin(supervised!("volume-survey", survey::keep(&cluster))),
+        Box::pin(supervised!("last-copies", last_copies::keep(&cluster))),
         Box::pin(supervised!("late-nodes", start.finish(&cluster))),
         Box::pin(supervised!("api-services", aggregation::keep(&cluster))),
         Box::pin(supervised!("image-copies", apiserver_handlers::images::keep(&cluster))),

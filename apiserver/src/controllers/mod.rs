@@ -4,6 +4,7 @@ pub(crate) mod basics;
 pub(crate) mod bootstrap;
 pub(crate) mod credentials;
 pub(crate) mod custom;
+pub(crate) mod last_copies;
 pub(crate) mod repair;
 pub(crate) mod restored;
 pub(crate) mod roles;

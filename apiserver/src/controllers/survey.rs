@@ -42,12 +42,12 @@ const MAX_WAIT: Duration = Duration::from_secs(120);
 const MAX_RESPONSE_BYTES: usize = 8 << 20;
 const CONCURRENT_NODES: usize = 32;
 
-fn kinds(cluster: &Cluster) -> Option<(Arc<Kind>, Arc<Kind>)> {
+pub(super) fn kinds(cluster: &Cluster) -> Option<(Arc<Kind>, Arc<Kind>)> {
     let served = |resource| cluster.registry().served_resource("", resource);
     served("persistentvolumes").zip(served("nodes"))
 }
 
-fn all(cluster: &Cluster, kind: &Kind) -> Vec<Value> {
+pub(super) fn all(cluster: &Cluster, kind: &Kind) -> Vec<Value> {
     cluster.cache().snapshot(kind).iter().filter_map(|entry| entry.value().ok()).collect()
 }
 
@@ -184,12 +184,12 @@ fn owner_of(volume: &Value) -> Option<Owner> {
     Some(Owner { since: Some(created.as_second()), ..claim })
 }
 
-fn is_ready(node: &Value) -> bool {
+pub(super) fn is_ready(node: &Value) -> bool {
     node.sub("status").items("conditions").iter().any(|it| it.text("type") == "Ready" && it.text("status") == "True")
 }
 
 /// Returns the copies of the nodes that respond.
-async fn ask(cluster: &Cluster, nodes: &[Value]) -> BTreeMap<String, Vec<Held>> {
+pub(super) async fn ask(cluster: &Cluster, nodes: &[Value]) -> BTreeMap<String, Vec<Held>> {
     let asked = stream::iter(nodes).map(async |node| {
         let health = get_from_agent(cluster, meta::name(node), agent_address(node)?, "/healthz");
         timeout(REACH_TIMEOUT, health).await.ok()?.map(drop).ok()?;
@@ -214,10 +214,19 @@ fn note_silent(responses: &mut Responses, ready: &BTreeSet<String>, silent_since
 async fn keep_copy(cluster: &Cluster, nodes: &[Value], newer: &Newer, responses: &Responses) {
     let mut copies = responses.copies.get(&newer.node).into_iter().flatten();
     let id = newer.id.as_ref().filter(|_| copies.any(|held| held.id == newer.id && held.is_released));
-    let Some((id, node)) = id.zip(nodes.iter().find(|node| meta::name(node) == newer.node)) else { return };
-    if !matches!(timeout(NODE_TIMEOUT, post_to_agent(cluster, node, &format!("{KEEP_PATH}{id}"))).await, Ok(Ok(()))) {
-        tracing::warn!(node = newer.node, id, "cannot have a node keep the newer copy of a volume, trying again");
+    if let Some((id, node)) = id.zip(nodes.iter().find(|node| meta::name(node) == newer.node)) {
+        withdraw_release(cluster, node, id).await;
     }
+}
+
+/// Has a node keep the retired copy with this ID until a person erases it. Returns false if that fails.
+pub(super) async fn withdraw_release(cluster: &Cluster, node: &Value, id: &str) -> bool {
+    let path = format!("{KEEP_PATH}{id}");
+    let is_kept = matches!(timeout(NODE_TIMEOUT, post_to_agent(cluster, node, &path)).await, Ok(Ok(())));
+    if !is_kept {
+        tracing::warn!(node = meta::name(node), id, "cannot have a node keep a copy of a volume, trying again");
+    }
+    is_kept
 }
 
 /// Returns the annotations that note the responses. A volume that its node has converted since the backup is converted again, which

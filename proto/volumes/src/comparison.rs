@@ -81,7 +81,7 @@ impl Provenance {
 
 impl Held {
     /// Returns false for what no node of ours would send. The ID becomes part of a command, and the lineage of an annotation.
-    fn is_valid(&self) -> bool {
+    pub fn is_valid(&self) -> bool {
         let is_plain = |id: &String| id.len() <= 16 && id.chars().all(|letter| letter.is_ascii_hexdigit());
         self.id.iter().all(is_plain) && self.provenance.lineage.iter().all(Lineage::is_valid)
     }

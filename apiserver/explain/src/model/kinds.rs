@@ -118,7 +118,7 @@ parts! {
     QuotaSpec { hard: Texts }
     Webhook { name: String, failure_policy: String, client_config: ClientConfig, object_selector: LabelSelector }
     ClientConfig { service: Option<Reference> }
-    EventSource { component: String }
+    EventSource { component: String, host: String }
 }
 
 impl Workload {

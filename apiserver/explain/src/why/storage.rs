@@ -59,7 +59,7 @@ fn bound(inquiry: &Inquiry, claim: &Claim) -> Finding {
         other_copy(inquiry, claim).or_else(|| lost_data(inquiry, claim, name)).or_else(|| passed_over(inquiry, claim));
     let mut finding =
         Finding::new("is bound", problem).and(limit.clone().err().map(|why| InvalidStandby(why).of(claim)));
-    finding.problems.extend(lost_node(inquiry, name));
+    finding.problems.extend(lost_node(inquiry, claim, name));
     finding.problems.extend(finding.problems.is_empty().then(|| snapshots::of_schedule(inquiry, claim)).flatten());
     if let Some(server) = server_of(inquiry, claim) {
         finding.state += &format!(" and shared from {}", server.name);
@@ -152,7 +152,7 @@ pub fn volume(inquiry: &Inquiry, volume: &PersistentVolume) -> Finding {
             .find(&volume.spec.claim_ref.namespace, &volume.spec.claim_ref.name)
             .and_then(|claim| other_copy(inquiry, &claim))
             .or_else(|| lost_data(inquiry, volume, &volume.name))
-            .or_else(|| lost_node(inquiry, &volume.name)),
+            .or_else(|| lost_node(inquiry, volume, &volume.name)),
         "Failed" => Some(ReclaimFailed(volume.status.message.clone()).of(volume)),
         _ => is_retained(volume).then(|| Released(volume.spec.claim_ref.name.clone()).of(volume)),
     };
@@ -165,7 +165,12 @@ fn is_retained(volume: &PersistentVolume) -> bool {
 
 /// Returns the node on whose disk a built-in provisioner has made the volume.
 pub fn node_of(inquiry: &Inquiry, volume: &str) -> Option<Node> {
-    inquiry.find("", inquiry.find::<PersistentVolume>("", volume)?.labels.get(directories::NODE)?)
+    inquiry.find("", &home_of(inquiry, volume)?)
+}
+
+/// Returns the name of that node.
+fn home_of(inquiry: &Inquiry, volume: &str) -> Option<String> {
+    inquiry.find::<PersistentVolume>("", volume)?.labels.get(directories::NODE).map(|node| node.to_string())
 }
 
 /// Returns the node that serves the claim's volume, if that is shared.
@@ -174,13 +179,24 @@ pub fn server_of(inquiry: &Inquiry, claim: &Claim) -> Option<Node> {
     node_of(inquiry, &claim.spec.volume_name)
 }
 
-fn lost_node(inquiry: &Inquiry, volume: &str) -> Option<Problem> {
+/// `object` is the volume or its claim.
+fn lost_node(inquiry: &Inquiry, object: &Meta, volume: &str) -> Option<Problem> {
+    let home = home_of(inquiry, volume)?;
+    if matches!(inquiry.entry(NODES, "", &home), Lookup::Missing) {
+        return Some(VolumeNodeRemoved(volume.into(), home).of(object).shared(volume));
+    }
     nodes::outage(inquiry, &node_of(inquiry, volume).filter(|node| !node.is_ready())?)
 }
 
 /// `object` is the volume or its claim, which both get the agent's events.
 pub fn lost_data(inquiry: &Inquiry, object: &Meta, volume: &str) -> Option<Problem> {
-    let newest = inquiry.events(object).into_iter().find(|event| matches!(&*event.reason, DATA_LOST | DATA_PRESENT))?;
+    let mut events = inquiry.events(object);
+    events.retain(|event| matches!(&*event.reason, DATA_LOST | DATA_PRESENT));
+    // What an earlier node of the volume has reported no longer holds.
+    let home = events.first().and_then(|_| home_of(inquiry, volume));
+    let is_of_home =
+        |event: &Event| non_empty(&event.source.host).zip(home.as_deref()).is_none_or(|(host, home)| host == home);
+    let newest = events.into_iter().find(is_of_home)?;
     let problem = VolumeDataLost(volume.into()).of(object).shared(volume).detail(Detail::Quote(newest.message));
     let node = node_of(inquiry, volume).map(|node| node.to_ref());
     (newest.reason == DATA_LOST).then(|| node.into_iter().fold(problem, Problem::involving))

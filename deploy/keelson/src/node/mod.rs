@@ -20,13 +20,14 @@ use keelson_supervisor::cluster::{self, Cluster, Layout, REMOVED};
 use keelson_supervisor::store::{Access, Report, is_witness};
 use keelson_supervisor::witness::registry;
 use keelson_supervisor::{api, machine};
+use keelson_volume::retired::Kind;
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 
 use crate::backup::trial;
 use crate::volume::moves::volumes_on;
 use crate::volume::requests::is_open;
-use crate::volume::{retired, snapshot};
+use crate::volume::{retired, snapshot, standbys};
 use crate::{certs, store};
 use drain::Volumes;
 
@@ -112,7 +113,7 @@ async fn remove(layout: &Layout, cluster: &Cluster, removal: Removal) -> Result<
     }
     if !removal.force {
         drain::refuse_losses(&client, name).await?;
-        refuse_kept_copies(layout, node.clone()).await?;
+        refuse_kept_copies(layout, &client, node.clone()).await?;
     }
     let voters = staying.iter().filter(|report| !report.member.is_learner).count();
     let has_witness = staying.iter().any(|report| is_witness(&report.member));
@@ -153,11 +154,19 @@ async fn remove(layout: &Layout, cluster: &Cluster, removal: Removal) -> Result<
     Ok(())
 }
 
-/// Fails if the node has retired copies that nobody has given up.
-async fn refuse_kept_copies(layout: &Layout, node: Option<Node>) -> Result<()> {
+/// Fails if the node has retired copies that nobody has given up, or that may be the last ones of a volume.
+async fn refuse_kept_copies(layout: &Layout, client: &Client, node: Option<Node>) -> Result<()> {
     let Some(node) = node else { return Ok(()) };
-    let kept = retired::on_node(layout, node).await.into_iter().filter(|found| !found.copy.gives_way());
-    let kept = Vec::from_iter(kept.map(|found| found.describe()));
+    let mut kept = Vec::new();
+    for found in retired::on_node(layout, node).await {
+        if !found.copy.gives_way() {
+            kept.push(found.describe());
+        } else if matches!(found.copy.kind, Kind::Moved | Kind::Standby)
+            && standbys::is_stranded(client, &found.copy.volume).await?
+        {
+            kept.push(format!("{}, which may be its last copy", found.describe()));
+        }
+    }
     if kept.is_empty() {
         return Ok(());
     }

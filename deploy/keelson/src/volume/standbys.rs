@@ -1,4 +1,4 @@
-//! What the removal of a node has to know about standby copies.
+//! What the removal of a node has to know about its copies of other nodes' volumes.
 
 use k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use keelson_cli::Result;
@@ -17,10 +17,7 @@ pub async fn needed_on(client: &Client, node: &str) -> Result<Vec<String>> {
         retried("list the volumes", async || client.all::<PersistentVolume>().list(&paired).await).await?.items
     {
         let volume = state_of(&object);
-        let primary = retried("read a node", async || client.all::<Node>().find(&volume.node).await).await?;
-        // A node that has just died is still Ready.
-        let is_up = health(primary.as_ref()) == Health::Healthy
-            && is_open(primary.as_ref().and_then(keelson_supervisor::api::agent_address)).await;
+        let is_up = is_up(client, &volume.node).await?;
         // A standby that is unconfirmed because its own node is lost must not hold up that node's removal.
         let is_newer = volume.depends_on_standby() && !volume.is_unconfirmed();
         if is_newer || (!is_up && volume.freshness() != Freshness::Missing) {
@@ -29,4 +26,18 @@ pub async fn needed_on(client: &Client, node: &str) -> Result<Vec<String>> {
         }
     }
     Ok(needed)
+}
+
+/// Returns true if the volume of this name belongs to a claim, and its own node is down.
+pub async fn is_stranded(client: &Client, volume: &str) -> Result<bool> {
+    let found = retried("read a volume", async || client.all::<PersistentVolume>().find(volume).await).await?;
+    let Some(object) = found.filter(|object| bound_claim(object).is_some()) else { return Ok(false) };
+    Ok(!is_up(client, &state_of(&object).node).await?)
+}
+
+async fn is_up(client: &Client, node: &str) -> Result<bool> {
+    let node = retried("read a node", async || client.all::<Node>().find(node).await).await?;
+    // A node that has just died is still Ready.
+    Ok(health(node.as_ref()) == Health::Healthy
+        && is_open(node.as_ref().and_then(keelson_supervisor::api::agent_address)).await)
 }

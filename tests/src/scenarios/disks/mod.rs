@@ -71,6 +71,7 @@ pub const SCENARIOS: [Scenario<World>; 45] = [
     Scenario::apart("copies-on-older-disks", copies::outlast_older_disks).slow(),
     Scenario::apart("copies-without-successors", copies::outlast_lost_successors).slow(),
     Scenario::apart("copies-with-damage", copies::outlast_damage).slow(),
+    Scenario::apart("copies-of-a-lost-node", copies::outlast_a_lost_node).slow(),
     Scenario::apart("standby-last-copy", retired::outlast_an_older_backup).slow(),
     Scenario::apart("standby-damage", retired::damage_is_repaired).slow(),
     Scenario::apart("standby-drains", standbys::shorten_drains).slow(),

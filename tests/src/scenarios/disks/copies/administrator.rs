@@ -13,11 +13,16 @@ pub fn follow_advice(site: &Site) -> Result<Option<&'static str>> {
     if let Some((id, _)) = said.split_once("keelson volume recover ").and_then(|(_, rest)| rest.split_once(';')) {
         let listed = retired_copies(&site.server)?.into_iter().find(|copy| copy.id == id);
         require(listed.is_some_and(|copy| copy.freed_at().is_none()), "the newer copy is not listed as kept")?;
-        delete_claim(site)?;
-        site.keelson(&format!("volume recover {id}"))?;
-        return site.server.kubectl("scale statefulset db --replicas=1").map(|_| Some("recover"));
+        return recover(site, id).map(|()| Some("recover"));
     }
     said.contains("has lost writes").then(|| site.keelson("volume accept db").map(|_| "accept")).transpose()
+}
+
+/// Gives the pod a retired copy in place of its volume.
+pub fn recover(site: &Site, id: &str) -> Result<()> {
+    delete_claim(site)?;
+    site.keelson(&format!("volume recover {id}"))?;
+    site.server.kubectl("scale statefulset db --replicas=1").map(drop)
 }
 
 pub fn delete_claim(site: &Site) -> Result<()> {

@@ -13,6 +13,8 @@ use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 
+use super::backups::{assert_fails, assert_says};
+use super::retired_copies;
 use super::volume_moves::volume;
 use crate::harness::{Result, catching, eventually, require};
 use crate::scenarios::machines;
@@ -55,6 +57,23 @@ pub fn outlast_a_restore_from_before_a_move() -> Result<()> {
 pub fn outlast_damage() -> Result<()> {
     assert!(play(&[Step::LateDisk, Step::FailOverToDamage, Step::FailOver])?.is_empty());
     Ok(())
+}
+
+/// The copy from before a move is the last one when the new node dies.
+pub fn outlast_a_lost_node() -> Result<()> {
+    let mut site = Site::start()?;
+    site.keelson("volume move db --to right")?;
+    settle(&site, &mut Vec::new())?;
+    site.switch_off(1)?;
+    assert_fails(site.keelson("node remove left"), "may be its last copy");
+    site.keelson("node remove right --force")?;
+    let last = eventually("the last copy is kept", || {
+        let all = retired_copies(&site.server)?;
+        all.iter().find(|copy| !copy.gives_way()).cloned().ok_or_else(|| format!("{all:?}").into())
+    })?;
+    assert_says(&site.why(), "lists an older copy");
+    administrator::recover(&site, &last.id)?;
+    site.ledger.check_start(&eventually("a pod runs", || site.in_pod("cat /data/rows"))?)
 }
 
 /// `PLAY` has the steps of a failed sequence, as that prints them, and takes the place of the seeds.
