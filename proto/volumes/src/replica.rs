@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::lineage::Lineage;
+use crate::lineage::{Lineage, Order};
 use crate::primary;
 use crate::retired::Fate;
 use crate::standby::{CURRENT_WITHIN, Failover, Freshness, GivenUp, Loss, Report, Stage, Verdict};
@@ -276,6 +276,14 @@ pub fn may_activate(volume: &Volume, node: &str, record: &Record) -> bool {
 pub fn may_retire(holding: &Holding) -> bool {
     holding.image_generation.is_some()
         || holding.record.as_ref().is_none_or(|it| it.is_ahead || it.handover.or(it.seal).is_none())
+}
+
+/// Returns the volume's order to give up a standby, unless the volume has gone on without the writes of the copy with this record, as
+/// one does that was created anew.
+pub fn given_up(volume: &Volume, record: Option<&Record>) -> Option<GivenUp> {
+    let lineages = record.and_then(|record| record.lineage.as_ref()).zip(volume.remembered());
+    let order = lineages.map(|(own, remembered)| own.compare(&remembered.lineage));
+    volume.given_up.clone().filter(|_| !matches!(order, Some(Order::Diverged | Order::Unrelated)))
 }
 
 /// Returns the fate of a whole copy that no volume refers to. One that is newer than its volume is never released.

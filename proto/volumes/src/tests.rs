@@ -260,3 +260,22 @@ fn the_manual_has_the_table_as_it_is() {
     }
     assert!(include_str!("../../../docs/internals/volumes.md").contains(&table), "{table}");
 }
+
+#[test]
+fn a_standby_is_not_given_up_for_a_volume_that_has_begun_anew() {
+    let copied = Lineage::new(1).next_step();
+    let record = replica::Record { lineage: Some(copied.clone()), ..Default::default() };
+    for (lineage, is_given_up) in [
+        (Lineage::new(1), true),
+        (copied.branch(2), true),
+        (Lineage::new(1).branch(2), false),
+        (Lineage::new(2), false),
+    ] {
+        let volume = Volume {
+            given_up: Some(crate::standby::GivenUp { pair: "p".into(), node: "b".into(), claim: None }),
+            remembered: Some(crate::outdated::Remembered { generation: 0, lineage, is_lost: false, is_missing: false }),
+            ..Volume::default()
+        };
+        assert_eq!(replica::given_up(&volume, Some(&record)).is_some(), is_given_up, "{:?}", volume.remembered);
+    }
+}

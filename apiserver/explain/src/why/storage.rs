@@ -59,14 +59,14 @@ fn bound(inquiry: &Inquiry, claim: &Claim) -> Finding {
         other_copy(inquiry, claim).or_else(|| lost_data(inquiry, claim, name)).or_else(|| passed_over(inquiry, claim));
     let mut finding =
         Finding::new("is bound", problem).and(limit.clone().err().map(|why| InvalidStandby(why).of(claim)));
-    finding.problems.extend(lost_node(inquiry, claim, name));
+    finding.problems.extend(lost_node(inquiry, name));
     finding.problems.extend(finding.problems.is_empty().then(|| snapshots::of_schedule(inquiry, claim)).flatten());
     if let Some(server) = server_of(inquiry, claim) {
         finding.state += &format!(" and shared from {}", server.name);
     } else if sharing::is_requested(claim.spec.access_modes.iter().map(String::as_str)) {
         finding.problems.extend(node_of(inquiry, name).map(|node| NotShared(node.to_ref()).of(claim)));
     }
-    if let Some((volume, summary)) = standby(inquiry, claim) {
+    if let Some((volume, summary)) = claim.annotation(REQUEST).and_then(|_| standby(inquiry, claim)) {
         finding.state += &format!(", with its standby on {summary}");
         if finding.problems.is_empty() && !summary.is_current {
             finding.problems.push(behind(inquiry, claim, &volume.node, summary));
@@ -91,7 +91,6 @@ fn behind(inquiry: &Inquiry, claim: &Claim, own_node: &str, summary: Summary) ->
 }
 
 fn standby(inquiry: &Inquiry, claim: &Claim) -> Option<(keelson_volume::Volume, Summary)> {
-    claim.annotation(REQUEST)?;
     let volume = inquiry.get(VOLUMES, "", &claim.spec.volume_name).found()?;
     let summary = Summary::of(&volume, |name| inquiry.get(NODES, "", name).found(), inquiry.now.as_second())?;
     Some((keelson_volume::Volume::of_value(&volume), summary))
@@ -123,7 +122,8 @@ fn outdated(inquiry: &Inquiry, claim: &Claim) -> Option<Problem> {
     }
 }
 
-/// Returns a problem if the claim's own node cannot serve it, and its standby has a copy.
+/// Returns a problem if the claim's own node cannot serve it, and its standby has a copy. The standby then stays, even if the claim no
+/// longer asks for one.
 fn failover(inquiry: &Inquiry, claim: &Claim) -> Option<Problem> {
     let (volume, summary) = standby(inquiry, claim)?;
     if volume.freshness() == Freshness::Ahead {
@@ -140,7 +140,9 @@ fn failover(inquiry: &Inquiry, claim: &Claim) -> Option<Problem> {
         return None;
     }
     let is_down = |node: Node| !node.is_ready() || node.annotation(FENCE).is_some();
-    let is_needed = volume.fault().is_some() || inquiry.find("", &volume.node).is_some_and(is_down);
+    let is_needed = volume.fault().is_some()
+        || is_removed(inquiry, &volume.node)
+        || inquiry.find("", &volume.node).is_some_and(is_down);
     let why = summary.unprotected.clone().filter(|_| is_needed && summary.lag_seconds.is_some())?;
     let holder = volume.fault().and_then(|_| node_of(inquiry, &volume.name)).map(|node| node.to_ref());
     Some(holder.into_iter().fold(FailoverWaits(summary, why).of(claim), Problem::involving))
@@ -152,7 +154,7 @@ pub fn volume(inquiry: &Inquiry, volume: &PersistentVolume) -> Finding {
             .find(&volume.spec.claim_ref.namespace, &volume.spec.claim_ref.name)
             .and_then(|claim| other_copy(inquiry, &claim))
             .or_else(|| lost_data(inquiry, volume, &volume.name))
-            .or_else(|| lost_node(inquiry, volume, &volume.name)),
+            .or_else(|| lost_node(inquiry, &volume.name)),
         "Failed" => Some(ReclaimFailed(volume.status.message.clone()).of(volume)),
         _ => is_retained(volume).then(|| Released(volume.spec.claim_ref.name.clone()).of(volume)),
     };
@@ -179,21 +181,23 @@ pub fn server_of(inquiry: &Inquiry, claim: &Claim) -> Option<Node> {
     node_of(inquiry, &claim.spec.volume_name)
 }
 
-/// `object` is the volume or its claim.
-fn lost_node(inquiry: &Inquiry, object: &Meta, volume: &str) -> Option<Problem> {
-    let home = home_of(inquiry, volume)?;
-    if matches!(inquiry.entry(NODES, "", &home), Lookup::Missing) {
-        return Some(VolumeNodeRemoved(volume.into(), home).of(object).shared(volume));
-    }
+fn is_removed(inquiry: &Inquiry, node: &str) -> bool {
+    matches!(inquiry.entry(NODES, "", node), Lookup::Missing)
+}
+
+fn lost_node(inquiry: &Inquiry, volume: &str) -> Option<Problem> {
     nodes::outage(inquiry, &node_of(inquiry, volume).filter(|node| !node.is_ready())?)
 }
 
 /// `object` is the volume or its claim, which both get the agent's events.
 pub fn lost_data(inquiry: &Inquiry, object: &Meta, volume: &str) -> Option<Problem> {
+    let home = home_of(inquiry, volume);
+    if let Some(node) = home.as_ref().filter(|node| is_removed(inquiry, node)) {
+        return Some(VolumeNodeRemoved(volume.into(), node.clone()).of(object).shared(volume));
+    }
     let mut events = inquiry.events(object);
     events.retain(|event| matches!(&*event.reason, DATA_LOST | DATA_PRESENT));
     // What an earlier node of the volume has reported no longer holds.
-    let home = events.first().and_then(|_| home_of(inquiry, volume));
     let is_of_home =
         |event: &Event| non_empty(&event.source.host).zip(home.as_deref()).is_none_or(|(host, home)| host == home);
     let newest = events.into_iter().find(is_of_home)?;

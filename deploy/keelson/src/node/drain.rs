@@ -91,8 +91,8 @@ async fn unmanaged(client: &Client, node: &str) -> Result<Vec<String>> {
     Ok(pods.iter().map(|pod| format!("pod {}/{}", pod.namespace, pod.name)).collect())
 }
 
-/// Names what would not come back on another node.
-pub async fn refuse_losses(client: &Client, node: &str) -> Result<()> {
+/// Names what would not come back on another node. Without `force`, fails if there is any.
+pub async fn refuse_losses(client: &Client, node: &str, force: bool) -> Result<()> {
     let mut losses = unmanaged(client, node).await?;
     losses.extend(arriving(client, node).await?);
     let volumes = client.dynamic(&Resource::of::<PersistentVolume>(), "").list(&ListOptions::default()).await;
@@ -105,6 +105,10 @@ pub async fn refuse_losses(client: &Client, node: &str) -> Result<()> {
     losses.extend(snapshot::on_node(client, node).await?);
     losses.extend(standbys::needed_on(client, node).await?);
     if losses.is_empty() {
+        return Ok(());
+    }
+    if force {
+        say!("These are lost with {node}: {}", losses.join(", "));
         return Ok(());
     }
     Err(Error::new(format!("nothing was changed, because these would be lost with {node}: {}", losses.join(", ")))

@@ -105,14 +105,11 @@ async fn remove(layout: &Layout, cluster: &Cluster, removal: Removal) -> Result<
         return Err(Error::new(format!("nothing was changed, because these would be lost with {name}: {snapshots}"))
 .hint("delete them, or move the volumes with `keelson node drain` and then give the snapshots up with --force"));
     }
-    if !snapshots.is_empty() && removal.force {
-        say!("These are lost with {name}: {snapshots}");
-    }
     if removal.move_volumes && node.is_some() {
         drain::evacuate(&client, name, removal.timeout).await?;
     }
+    drain::refuse_losses(&client, name, removal.force).await?;
     if !removal.force {
-        drain::refuse_losses(&client, name).await?;
         refuse_kept_copies(layout, &client, node.clone()).await?;
     }
     let voters = staying.iter().filter(|report| !report.member.is_learner).count();

@@ -47,7 +47,7 @@ pub async fn act(layout: &Layout, action: Action) -> Result<()> {
         Action::Failover(options) => failover::command(&client, &options).await,
         Action::Accept(options) => accept::command(&client, &options).await,
         Action::Snapshot(options) => snapshot::command(&client, &options).await,
-        Action::Rollback(options) => rollback::command(&client, &options).await,
+        Action::Rollback(options) => rollback::command(layout, &client, &options).await,
         Action::Recover(options) => retired::recover(layout, &client, &options).await,
         Action::Erase(options) => retired::erase(layout, &client, &options).await,
         Action::Convert(options) => convert::command(layout, &client, &options).await,

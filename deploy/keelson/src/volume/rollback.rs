@@ -1,14 +1,17 @@
 //! `keelson volume rollback`.
 
 use clap::Args;
-use keelson_cli::{Error, Result, say};
+use keelson_cli::{Error, Result, say, volumes};
 use keelson_client::Client;
 use keelson_client::local_volumes::state_of;
 use keelson_objects::storage::sized::{OPERATION_FAILURE, ROLL_BACK_TO};
+use keelson_supervisor::cluster::Layout;
 use keelson_volume::Activity;
+use keelson_volume::retired::Kind;
 use serde_json::json;
 
 use super::claims::{Bound, ClaimName};
+use super::requests::as_admin;
 use super::{operation, snapshot};
 use crate::host::prompt;
 
@@ -30,12 +33,14 @@ pub struct Options {
     cancel: bool,
 }
 
-pub async fn command(client: &Client, options: &Options) -> Result<()> {
+pub async fn command(layout: &Layout, client: &Client, options: &Options) -> Result<()> {
     let key = options.claim.key();
     let bound = Bound::read(client, &key).await?;
     let Some(to) = options.to.as_deref() else { return cancel(client, &bound).await };
     let is_resumed = bound.claim_annotation(ROLL_BACK_TO) == Some(to);
+    let mut earlier = Vec::new();
     if !is_resumed {
+        earlier = discarded(layout, &bound).await?;
         request(client, &bound, to, options).await?;
     }
     say!("Rolling {key} back to {to}.");
@@ -48,7 +53,21 @@ pub async fn command(client: &Client, options: &Options) -> Result<()> {
         return Err(Error::new("the rollback was cancelled"));
     }
     say!("Rolled {key} back to {to}.");
+    match discarded(layout, &ended).await?.iter().rfind(|id| !earlier.contains(id)) {
+        Some(id) => {
+            say!("The later writes stay in the retired copy {id} for a day, unless its disk runs short of room.")
+        }
+        None => say!("Its node lists no copy of the later writes: it keeps one only if its disk has room."),
+    }
     Ok(())
+}
+
+/// Returns the IDs of the copies that rollbacks have left of the volume, the oldest first.
+async fn discarded(layout: &Layout, bound: &Bound) -> Result<Vec<String>> {
+    let volume = state_of(&bound.volume);
+    let mut copies = volumes::retired_on(&as_admin(layout).await?, &volume.node).await;
+    copies.retain(|copy| copy.kind == Kind::BeforeRollback && copy.volume == volume.name);
+    Ok(copies.into_iter().map(|copy| copy.id).collect())
 }
 
 async fn request(client: &Client, bound: &Bound, to: &str, options: &Options) -> Result<()> {

@@ -158,11 +158,12 @@ async fn sweep(
 async fn retire(context: &Context, name: &str) -> Result<(), BoxError> {
     let volume = state_of(&fetch(&context.client, name).await?.unwrap_or_default());
     let Holding { record, image_generation, .. } = on_disk(context, name, |copies, name| copies.holding(name)).await?;
+    let given_up = replica::given_up(&volume, record.as_ref());
     let is_switching =
         image_generation.is_none() && record.is_none_or(|record| volume.explains_standby_at_home(record.generation));
     if volume.standby() == Some(&context.node.name) || (volume.node == context.node.name && is_switching) {
         return Ok(());
     }
     context.provision.standbys.incoming.lock().remove(name).unwrap_or_default().over.cancel();
-    Ok(on_disk(context, name, move |copies, name| copies.retire(name, volume.given_up.as_ref())).await?)
+    Ok(on_disk(context, name, move |copies, name| copies.retire(name, given_up.as_ref())).await?)
 }

@@ -67,9 +67,10 @@ pub fn come_back_as_claims() -> Result<()> {
     server.kubectl("delete poddisruptionbudget db")?;
     assert_eq!(run("cat /data/mark")?, "latest");
 
-    keelson("volume rollback db --to=s --yes")?;
+    let said = keelson("volume rollback db --to=s --yes")?;
     assert_eq!(run("cat /data/mark")?, "snapshot");
     let discarded = wait_for(&server, Kind::BeforeRollback)?;
+    assert_says(&said, &discarded.id);
     assert_says(&keelson("volumes")?, &discarded.id);
     assert_fails(keelson(&format!("volume recover {}", discarded.id)), "the claim default/db exists");
     assert_eq!(recover(&server, &discarded, "discarded", &image, "node-1")?, "latest");

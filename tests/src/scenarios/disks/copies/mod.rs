@@ -66,7 +66,7 @@ pub fn outlast_a_lost_node() -> Result<()> {
     settle(&site, &mut Vec::new())?;
     site.switch_off(1)?;
     assert_fails(site.keelson("node remove left"), "may be its last copy");
-    site.keelson("node remove right --force")?;
+    assert_says(&site.keelson("node remove right --force")?, "lost with right: volume pvc-");
     let last = eventually("the last copy is kept", || {
         let all = retired_copies(&site.server)?;
         all.iter().find(|copy| !copy.gives_way()).cloned().ok_or_else(|| format!("{all:?}").into())
