@@ -34,7 +34,7 @@ use crate::harness::{
 pub(super) use database::Database;
 pub(super) use failover::{cut_off, reconnect};
 
-pub const SCENARIOS: [Scenario<World>; 45] = [
+pub const SCENARIOS: [Scenario<World>; 47] = [
     Scenario::apart("fast-failover", failover::fencing::stops_a_pod_before_it_is_replaced),
     Scenario::apart("fast-failover-paused", failover::fencing::refuses_a_pod_that_outlives_its_lease).slow(),
     Scenario::apart("fast-failover-restarts", failover::fencing::stops_pods_only_without_a_majority).slow(),
