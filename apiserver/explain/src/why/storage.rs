@@ -98,7 +98,13 @@ fn standby(inquiry: &Inquiry, claim: &Claim) -> Option<(keelson_volume::Volume, 
 
 /// Returns a problem if the claim's own copy must not or cannot be used, and another one may take its place.
 pub fn other_copy(inquiry: &Inquiry, claim: &Claim) -> Option<Problem> {
-    failover(inquiry, claim).or_else(|| outdated(inquiry, claim))
+    failover(inquiry, claim).or_else(|| outdated(inquiry, claim)).or_else(|| removed_node(inquiry, claim))
+}
+
+fn removed_node(inquiry: &Inquiry, claim: &Claim) -> Option<Problem> {
+    let volume = non_empty(&claim.spec.volume_name)?;
+    let node = home_of(inquiry, volume).filter(|node| is_removed(inquiry, node))?;
+    Some(VolumeNodeRemoved(volume.into(), node).of(claim))
 }
 
 fn outdated(inquiry: &Inquiry, claim: &Claim) -> Option<Problem> {
@@ -191,13 +197,10 @@ fn lost_node(inquiry: &Inquiry, volume: &str) -> Option<Problem> {
 
 /// `object` is the volume or its claim, which both get the agent's events.
 pub fn lost_data(inquiry: &Inquiry, object: &Meta, volume: &str) -> Option<Problem> {
-    let home = home_of(inquiry, volume);
-    if let Some(node) = home.as_ref().filter(|node| is_removed(inquiry, node)) {
-        return Some(VolumeNodeRemoved(volume.into(), node.clone()).of(object).shared(volume));
-    }
     let mut events = inquiry.events(object);
     events.retain(|event| matches!(&*event.reason, DATA_LOST | DATA_PRESENT));
     // What an earlier node of the volume has reported no longer holds.
+    let home = events.first().and_then(|_| home_of(inquiry, volume));
     let is_of_home =
         |event: &Event| non_empty(&event.source.host).zip(home.as_deref()).is_none_or(|(host, home)| host == home);
     let newest = events.into_iter().find(is_of_home)?;

@@ -112,7 +112,7 @@ fn replay(directory: &Path, mut journal: BufReader<&File>, image: &File) -> io::
             return Err(io::Error::other("the disk returns another journal than was written"));
         }
         image.write_all_at(&data, offset)?;
-        sums.iter().try_for_each(|sums| sums.record(offset, &data))?;
+        sums.iter().try_for_each(|sums| sums.record(image, offset, &data))?;
     }
     sums.iter().try_for_each(Sums::sync)?;
     write_record(image, Some(&record))?;

@@ -80,7 +80,7 @@ impl Member {
 
     pub fn write_in_place(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         self.image.write_all_at(data, offset)?;
-        self.sums.record(offset, data)
+        self.sums.record(&self.image, offset, data)
     }
 
     /// Makes what was written in place durable.

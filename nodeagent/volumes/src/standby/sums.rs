@@ -111,12 +111,17 @@ impl Sums {
         self.file.read_exact_at(&mut stored, position(offset)).map(|()| stored)
     }
 
-    /// Notes the checksums of data that is written at this offset. Updates consist of whole blocks.
-    pub fn record(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        if !offset.is_multiple_of(BLOCK_BYTES as u64) {
-            return Ok(());
+    /// Notes the checksums of data that has been written to the image at this offset.
+    pub fn record(&self, image: &File, offset: u64, data: &[u8]) -> io::Result<()> {
+        let (start, end) = (offset - offset % BLOCK_BYTES as u64, offset + data.len() as u64);
+        if start == offset && data.len().is_multiple_of(BLOCK_BYTES) {
+            return self.file.write_all_at(&self.compute(data), position(offset));
         }
-        self.file.write_all_at(&self.compute(data), position(offset))
+        // A primary whose disk has smaller blocks sends parts of these.
+        let end = end.next_multiple_of(BLOCK_BYTES as u64).min(image.metadata()?.len());
+        let mut blocks = vec![0; (end - start) as usize];
+        image.read_exact_at(&mut blocks, start)?;
+        self.file.write_all_at(&self.compute(&blocks), position(start))
     }
 
     /// Takes data for right that both copies have. It writes only checksums that are missing or outdated.
