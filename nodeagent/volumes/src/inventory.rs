@@ -78,6 +78,7 @@ impl Images {
                 owner,
                 role,
                 provenance,
+                is_standby: true,
                 ..Held::default()
             }));
         }
@@ -95,9 +96,18 @@ impl Images {
             };
             others.push((provenance, Role::Retired, entry.copy));
         }
-        for (provenance, role, Retired { id, volume, owner, shape, fate, .. }) in others {
-            let (id, is_released) = (Some(id), fate == Fate::Released);
-            held.extend(provenance.map(|provenance| Held { id, volume, owner, role, provenance, shape, is_released }));
+        for (provenance, role, Retired { id, volume, owner, shape, fate, kind, .. }) in others {
+            let (id, is_released, is_standby) = (Some(id), fate == Fate::Released, kind == Kind::Standby);
+            held.extend(provenance.map(|provenance| Held {
+                id,
+                volume,
+                owner,
+                role,
+                provenance,
+                shape,
+                is_released,
+                is_standby,
+            }));
         }
         for transit in Transit::all(&self.pool)? {
             held.extend(transit.departures()?.into_iter().map(|(volume, uid, Departure { generation, .. })| Held {

@@ -1,5 +1,6 @@
 //! Decides whether a volume is [outdated](crate::outdated), by the [lineages](crate::lineage) on the disks.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use keelson_objects::storage::sized::Shape;
@@ -30,20 +31,22 @@ impl Responses {
         self.copies.get(&volume.node)?.iter().find(|held| held.volume == volume.name && held.role == Role::Primary)
     }
 
-    /// Returns the copies that compete for the place of a volume with this claim, whether they are newer or not.
+    /// Returns the copies that compete for the place of a volume with this claim, whether they are newer or not. Standbys come last.
     fn rivals_of(&self, volume: &Volume, claim: Option<&Owner>) -> Vec<Newer> {
-        let mut rivals = Vec::new();
-        for (node, copies) in &self.copies {
-            for held in copies.iter().filter(|held| held.is_valid() && !held.is_in_use(node, volume)) {
-                rivals.extend(held.as_rival_of(volume, claim, &self.known).map(|provenance| Newer {
-                    node: node.clone(),
-                    id: held.id.clone(),
-                    provenance,
-                    is_other_volume: held.volume != volume.name,
-                }));
-            }
-        }
-        rivals
+        let all = || self.copies.iter().flat_map(|(node, copies)| copies.iter().map(move |held| (node, held)));
+        let standby = all().find(|(node, held)| held.role == Role::Standby && held.is_in_use(node, volume));
+        let mut others = Vec::from_iter(all().filter(|(node, held)| held.is_valid() && !held.is_in_use(node, volume)));
+        others.sort_by_key(|(_, held)| held.is_standby);
+        let as_rival = |(node, held): (&String, &Held)| {
+            Some(Newer {
+                node: node.clone(),
+                id: held.id.clone(),
+                provenance: held.as_rival_of(volume, claim, &self.known)?,
+                is_other_volume: held.volume != volume.name,
+                leads_standby: !held.is_standby && standby.is_some_and(|(_, it)| it.provenance == held.provenance),
+            })
+        };
+        others.into_iter().filter_map(as_rival).collect()
     }
 
     fn is_down(&self, node: &str) -> bool {
@@ -179,7 +182,7 @@ pub fn survey(volume: &Volume, claim: Option<&Owner>, responses: &Responses) -> 
     }
     // The volume's own node may never return, so a person has to learn of a copy to which the volume had been switched.
     if responses.is_down(&volume.node) && !before.is_complete && before.newer.is_none() {
-        let latest = responses.rivals_of(volume, claim).into_iter().max_by_key(|rival| rival.provenance.generation);
+        let latest = responses.rivals_of(volume, claim).into_iter().min_by_key(|it| Reverse(it.provenance.generation));
         if let Some(newer) = latest.filter(|latest| latest.provenance.generation > volume.generation()) {
             return Some(Survey { newer: Some(newer), generation: volume.generation(), is_lost, ..before });
         }
@@ -204,6 +207,9 @@ pub fn survey(volume: &Volume, claim: Option<&Owner>, responses: &Responses) -> 
         // Only a person gives it up. A failover does not, unless the copy is of a release without lineages.
         if volume.has_switched_since_survey() && found.provenance.lineage.is_some() {
             found.provenance.generation = volume.generation() + 1;
+            if std::mem::take(&mut found.leads_standby) {
+                found.provenance.lineage = found.provenance.lineage.as_ref().map(Lineage::next_step);
+            }
         }
         rivals.push(found);
     }
@@ -211,7 +217,7 @@ pub fn survey(volume: &Volume, claim: Option<&Owner>, responses: &Responses) -> 
         Some(own) => provenance.is_newer_than(own),
         None => provenance.generation >= volume.generation(),
     });
-    // Of two copies that have diverged, the first stays the choice.
+    // Of two copies that are the same or have diverged, the first stays the choice.
     let is_superior = |one: &Provenance, other: &Provenance| one.is_newer_than(other) && !other.is_newer_than(one);
     let newer = rivals
         .into_iter()
@@ -247,7 +253,8 @@ mod tests {
 
     fn responses<const N: usize>(copies: [(&str, Role, Provenance); N]) -> Responses {
         let response = |(node, role, provenance): (&str, _, _)| {
-            (node.to_owned(), vec![Held { volume: "v".into(), role, provenance, ..Held::default() }])
+            let is_standby = role == Role::Standby;
+            (node.to_owned(), vec![Held { volume: "v".into(), role, provenance, is_standby, ..Held::default() }])
         };
         Responses { copies: copies.map(response).into(), ..Responses::default() }
     }
@@ -335,6 +342,21 @@ mod tests {
                 "{role:?} {standby:?}"
             );
         }
+    }
+
+    #[test]
+    fn a_former_primary_outranks_the_standby_of_its_last_update() {
+        let last = Lineage::new(1).branch(2);
+        let said = responses([
+            ("a", Role::Primary, copy(0, &Lineage::new(1))),
+            ("b", Role::Standby, copy(7, &last)),
+            ("c", Role::Retired, copy(7, &last)),
+        ]);
+        assert_eq!(after(&restored(), &said).newer_copy().map(|newer| newer.node.as_str()), Some("c"));
+        let pair = Some(Pair { id: "p".into(), node: "b".into(), members: vec!["v".into()] });
+        let switched = after(&Volume { pair, ..restored() }, &said).switched("b", Arrival { generation: 9, at: 0 });
+        let said = responses([("b", Role::Primary, copy(9, &last.branch(3)))]);
+        assert_eq!(after(&switched, &said).hold(), Some(State::Outdated));
     }
 
     #[test]

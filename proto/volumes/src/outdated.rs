@@ -73,6 +73,9 @@ pub struct Held {
     pub shape: Option<Shape>,
     /// True if the copy is freed when its day is over.
     pub is_released: bool,
+    /// True if the copy is or was a standby. Its primary may have more writes under the same lineage, since only updates are steps.
+    #[serde(default)]
+    pub is_standby: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -101,4 +104,7 @@ pub struct Newer {
     /// True if the copy is of a later volume of the claim, whose data need not have come from this one.
     #[serde(default)]
     pub is_other_volume: bool,
+    /// True if the copy has sent the last update of the volume's standby, and so has all that the standby has, or more.
+    #[serde(default)]
+    pub leads_standby: bool,
 }

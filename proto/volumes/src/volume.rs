@@ -197,6 +197,11 @@ impl Volume {
         self.survey.as_ref().filter(|survey| survey.generation == self.generation())?.newer.as_ref()
     }
 
+    /// Returns true if the standby has later writes than the volume, and the copy that sent them has not been found.
+    pub fn should_follow_standby(&self) -> bool {
+        self.freshness() == Freshness::Ahead && self.newer_copy().is_none_or(|newer| !newer.leads_standby)
+    }
+
     pub fn is_outdated(&self) -> bool {
         self.newer_copy().is_some() || self.has_older_disk()
     }

@@ -4,7 +4,7 @@ use keelson_objects::fencing::FENCE;
 use keelson_objects::quantity::Quantity;
 use keelson_objects::storage::damage::{DATA_LOST, DATA_PRESENT};
 use keelson_objects::storage::{PROVISIONED_BY, PROVISIONER, SELECTED_NODE, directories, sized};
-use keelson_volume::standby::{Freshness, MAX_DATA_LOSS, REQUEST, max_data_loss};
+use keelson_volume::standby::{MAX_DATA_LOSS, REQUEST, max_data_loss};
 use keelson_volume::{Summary, sharing};
 
 use super::prelude::*;
@@ -22,6 +22,9 @@ pub fn claim(inquiry: &Inquiry, claim: &Claim) -> Finding {
     let state = format!("is {phase}");
     let missing = match &**phase {
         "Bound" => return bound(inquiry, claim),
+        "Lost" if is_local(claim) && matches!(inquiry.entry(VOLUMES, "", volume), Lookup::Missing) => {
+            Some(VolumeDeleted(volume.clone()).of(claim))
+        }
         "Lost" => inquiry.unless_found(VOLUMES, "", volume, claim.to_ref()),
         _ => non_empty(volume).and_then(|volume| inquiry.if_missing(VOLUMES, "", volume, claim)),
     };
@@ -50,6 +53,11 @@ pub fn claim(inquiry: &Inquiry, claim: &Claim) -> Finding {
     };
     let problem = problem.map(|problem| problem.involving(Ref::new("StorageClass", "", class)));
     Finding::new(state, problem.map(|problem| with_misfits(inquiry, claim, problem)))
+}
+
+/// Returns true if a built-in provisioner has made the claim's volume.
+fn is_local(claim: &Claim) -> bool {
+    matches!(claim.annotation(PROVISIONER), Some(directories::PROVISIONER | sized::PROVISIONER))
 }
 
 fn bound(inquiry: &Inquiry, claim: &Claim) -> Finding {
@@ -132,7 +140,7 @@ fn outdated(inquiry: &Inquiry, claim: &Claim) -> Option<Problem> {
 /// longer asks for one.
 fn failover(inquiry: &Inquiry, claim: &Claim) -> Option<Problem> {
     let (volume, summary) = standby(inquiry, claim)?;
-    if volume.freshness() == Freshness::Ahead {
+    if volume.should_follow_standby() {
         return Some(StandbyAhead(summary.node?).of(claim));
     }
     if volume.failover.is_some() {

@@ -10,7 +10,7 @@ use keelson_client::local_volumes::{annotate, state_of};
 use keelson_client::{Client, ListOptions, Patch};
 use keelson_objects::storage::directories::NODE;
 use keelson_volume::outdated::SURVEY;
-use keelson_volume::standby::{Freshness, REPORT, REQUEST};
+use keelson_volume::standby::{REPORT, REQUEST};
 use keelson_volume::{State, Volume, comparison};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
@@ -109,7 +109,7 @@ pub async fn report_after_restore(client: &Client, lost: &[&str]) -> Result<()> 
 
 fn advice(volume: &Volume, claim: &str) -> Option<String> {
     let standby = volume.standby().unwrap_or_default();
-    Some(if volume.freshness() == Freshness::Ahead {
+    Some(if volume.should_follow_standby() {
         format!("its standby on {standby} has newer data. To go on with that: keelson volume failover {claim}")
     } else if volume.is_unconfirmed() {
         format!(

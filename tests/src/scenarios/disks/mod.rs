@@ -34,7 +34,7 @@ use crate::harness::{
 pub(super) use database::Database;
 pub(super) use failover::{cut_off, reconnect};
 
-pub const SCENARIOS: [Scenario<World>; 47] = [
+pub const SCENARIOS: [Scenario<World>; 48] = [
     Scenario::apart("fast-failover", failover::fencing::stops_a_pod_before_it_is_replaced),
     Scenario::apart("fast-failover-paused", failover::fencing::refuses_a_pod_that_outlives_its_lease).slow(),
     Scenario::apart("fast-failover-restarts", failover::fencing::stops_pods_only_without_a_majority).slow(),
@@ -72,6 +72,7 @@ pub const SCENARIOS: [Scenario<World>; 47] = [
     Scenario::apart("copies-without-successors", copies::outlast_lost_successors).slow(),
     Scenario::apart("copies-with-damage", copies::outlast_damage).slow(),
     Scenario::apart("copies-of-a-lost-node", copies::outlast_a_lost_node).slow(),
+    Scenario::apart("copies-after-a-deletion", copies::outlast_a_deletion_beside_a_standby).slow(),
     Scenario::apart("standby-last-copy", retired::outlast_an_older_backup).slow(),
     Scenario::apart("standby-damage", retired::damage_is_repaired).slow(),
     Scenario::apart("standby-drains", standbys::shorten_drains).slow(),

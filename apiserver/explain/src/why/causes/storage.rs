@@ -47,6 +47,8 @@ causes! {
         "copy its data into a new claim, on a node with the label keelson.dev/nfs=true";
     VolumeDataLost(volume: String): "the data of the PersistentVolume {volume} is gone: its directory is missing on its node",
         ("{}", RECOVER_VOLUME.replace("NAME", volume));
+    VolumeDeleted(volume: String) as NoVolume: "the PersistentVolume {volume} of {this} has been deleted",
+        ("if `keelson volumes` lists its data as a retired copy: {}", recover("ID"));
     VolumeNodeRemoved(volume: String, node: String) as VolumeDataLost:
         "the data of the PersistentVolume {volume} is on the node {node}, which has been removed",
         "let that machine join again, restore a backup with --volumes, or see whether `keelson volumes` lists an older copy to recover";

@@ -76,6 +76,12 @@ pub fn outlast_a_lost_node() -> Result<()> {
     site.ledger.check_start(&eventually("a pod runs", || site.in_pod("cat /data/rows"))?)
 }
 
+/// The deleted volume has a row that its standby lacks, and both are newer than the backup.
+pub fn outlast_a_deletion_beside_a_standby() -> Result<()> {
+    assert_eq!(play(&[Step::Pair, Step::DeleteAndRestore])?.last(), Some(&"recover"));
+    Ok(())
+}
+
 /// `PLAY` has the steps of a failed sequence, as that prints them, and takes the place of the seeds.
 pub fn seeded() -> Result<()> {
     if let Ok(steps) = std::env::var("PLAY") {
