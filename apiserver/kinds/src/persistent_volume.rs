@@ -1,7 +1,7 @@
 //! PersistentVolume (core/v1).
 
 use keelson_objects::field::FieldError;
-use keelson_objects::storage::sized;
+use keelson_objects::storage::{kept, sized};
 use keelson_volume::{Volume, image, moves};
 use serde_json::{Value, json};
 
@@ -99,6 +99,13 @@ impl Strategy for VolumeStrategy {
 
     fn prepare_for_create(&self, context: &Context<'_>, volume: &mut Value) {
         volume.put("status", json!({ "phase": "Pending", "lastPhaseTransitionTime": context.now }));
+    }
+
+    /// The period of a kept volume counts from its release. For one that was retained since then, it would be over at once.
+    fn prepare_for_update(&self, context: &Context<'_>, volume: &mut Value, old: &Value) {
+        if old.sub("status").text("phase") == "Released" && kept::is_kept(volume) && !kept::is_kept(old) {
+            volume.object("status").put("lastPhaseTransitionTime", context.now);
+        }
     }
 
     fn prepare_for_status_update(&self, context: &Context<'_>, volume: &mut Value, old: &Value) {

@@ -10,11 +10,12 @@ use std::time::Duration;
 use futures::{StreamExt as _, stream};
 use keelson_objects::meta;
 use keelson_objects::patch::merge_patch;
+use keelson_objects::quantity::Quantity;
 use keelson_objects::status::StatusError;
 use keelson_objects::storage::sized;
 use keelson_volume::Volume;
 use keelson_volume::comparison::{self, Responses};
-use keelson_volume::image::{Action, OPERATION, Operation};
+use keelson_volume::image::{Action, OPERATION, Operation, REPORT};
 use keelson_volume::moves::ARRIVAL;
 use keelson_volume::outdated::{AGENT_PATH, Held, KEEP_PATH, Newer, SURVEY, Survey};
 use keelson_volume::retired::Owner;
@@ -230,7 +231,7 @@ pub(super) async fn withdraw_release(cluster: &Cluster, node: &Value, id: &str) 
 }
 
 /// Returns the annotations that note the responses. A volume that its node has converted since the backup is converted again, which
-/// only changes its objects.
+/// only changes its objects. So does a growth.
 fn findings(object: &Value, volume: &Volume, responses: &Responses) -> Value {
     let mut annotations = json!({});
     if let Some(survey) = comparison::survey(volume, owner_of(object).as_ref(), responses) {
@@ -243,6 +244,13 @@ fn findings(object: &Value, volume: &Volume, responses: &Responses) -> Value {
         let action = Action::Convert { class: sized::CLASS.to_owned(), capacity: shape.capacity };
         let id = format!("restored-{}", object.sub("metadata").text("resourceVersion"));
         annotations[OPERATION] = json!(Operation { id, action }).to_string().into();
+    }
+    let capacity =
+        object.at(&["spec", "capacity"]).text("storage").parse::<Quantity>().ok().filter(|_| sized::is_image(object));
+    if let Some(report) =
+        capacity.and_then(|it| comparison::forgotten_growth(volume, it.value().max(0).unsigned_abs(), responses))
+    {
+        annotations[REPORT] = json!(report).to_string().into();
     }
     annotations
 }

@@ -1,6 +1,6 @@
 //! Frees the node's [retired copies](keelson_volume::retired) when their day is over, or when their disk runs short.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::io;
 use std::time::Duration;
 
@@ -9,6 +9,7 @@ use k8s_openapi::api::core::v1::{ObjectReference, PersistentVolume};
 use keelson_client::ListOptions;
 use keelson_client::informer::Informer;
 use keelson_client::local_volumes::state_of;
+use keelson_client::snapshots::VolumeSnapshotContent;
 use keelson_client::storage::claim_of;
 use keelson_objects::storage::directories::NODE;
 use keelson_process::BoxError;
@@ -41,15 +42,26 @@ async fn list(context: &Context) -> io::Result<Vec<Retired>> {
     blocking_within("the retired copies", FILE_SYSTEM_TIMEOUT, move || pool.retirement().list()).await?
 }
 
-/// Lists the retired copies, and the leftovers of volumes that the API server does not show on this node.
+/// Lists the retired copies, and the leftovers of volumes and snapshots that the API server does not show on this node.
 pub async fn list_with_leftovers(context: &Context) -> Result<Vec<Retired>, BoxError> {
     let (images, directories) = (context.images(), context.directories());
     // The disk is read first, because a volume's object is created before its directory.
     let find = move || images.leftovers(|name| directories.may_be_in_use(name));
     let mut leftovers = blocking_within("the leftovers of volumes", FILE_SYSTEM_TIMEOUT, find).await??;
     let own = ListOptions::labels(format!("{NODE}={}", context.node.name));
-    let own = context.client.all::<PersistentVolume>().list(&own).await?.items;
-    leftovers.retain(|copy| own.iter().all(|volume| volume.metadata.name.as_ref() != Some(&copy.volume)));
+    // The snapshot from which a clone is made has the name of that clone.
+    let volumes = context.client.all::<PersistentVolume>().list(&own).await?.items;
+    let names = HashSet::<&str>::from_iter(volumes.iter().filter_map(|volume| volume.metadata.name.as_deref()));
+    leftovers.retain(|copy| !names.contains(&*copy.volume));
+    if leftovers.iter().any(|copy| copy.kind == Kind::LeftoverSnapshot) {
+        let contents = match context.client.all::<VolumeSnapshotContent>().list(&own).await {
+            // A restored cluster may lack the kind.
+            Err(error) if error.is_not_found() => Vec::new(),
+            listed => listed?.items,
+        };
+        let ids = HashSet::<&str>::from_iter(contents.iter().filter_map(VolumeSnapshotContent::id));
+        leftovers.retain(|copy| copy.kind != Kind::LeftoverSnapshot || !ids.contains(&*copy.volume));
+    }
     Ok([list(context).await?, leftovers].concat())
 }
 

@@ -1,17 +1,18 @@
 //! Lists the copies that a node has, whatever the cluster knows of them. All functions here block.
 
-use std::fs::File;
+use std::fs::{File, Metadata};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
 
+use keelson_copier::SNAPSHOTS;
 use keelson_volume::outdated::{Held, Provenance, Role};
 use keelson_volume::retired::{Fate, Kind, Retired};
 
 use crate::image_files;
 use crate::moves::{Departure, Transit};
 use crate::record;
-use crate::retired::{Entry, new_copy, owner};
+use crate::retired::{Area, Entry, new_copy, owner};
 use crate::sized::periods::provenance_of;
 use crate::sized::{Images, Slot};
 use crate::standby::{Copies, read_record};
@@ -22,6 +23,14 @@ const VOLUME_PREFIX: &str = "pvc-";
 
 fn of_standby(image: &File) -> io::Result<Option<Provenance>> {
     Ok(read_record(image)?.map(|record| Provenance { generation: record.generation, lineage: record.lineage }))
+}
+
+/// Describes a directory that is not retired yet. The ID names this very directory, and no later one of its name.
+fn leftover(name: String, directory: &Metadata, kind: Kind) -> Retired {
+    let mut hasher = DefaultHasher::new();
+    (&name, directory.ino(), directory.created().ok()).hash(&mut hasher);
+    let (id, since) = (format!("{:010x}", hasher.finish() >> 24), directory.ctime());
+    Retired { id, since, volume: name, ..new_copy("", kind, Fate::Kept) }
 }
 
 impl Images {
@@ -35,30 +44,43 @@ impl Images {
                 if !name.starts_with(VOLUME_PREFIX) && record::read(&path).is_none() {
                     continue;
                 }
-                // The ID names this very directory, and no later one of its name.
-                let mut hasher = DefaultHasher::new();
-                (&name, found.ino(), found.created().ok()).hash(&mut hasher);
-                let (id, since) = (format!("{:010x}", hasher.finish() >> 24), found.ctime());
-                let copy = Retired { id, since, volume: name, ..new_copy("", Kind::Leftover, Fate::Kept) };
-                entries.extend(area.describe(path, copy)?);
+                entries.extend(area.describe(path, leftover(name, &found, Kind::Leftover))?);
             }
         }
         Ok(entries)
     }
 
-    /// Lists the copies in a volume's place for whose name `is_wanted` does not hold. They stay where they are, since a later
-    /// restore may bring their volume back.
-    pub fn leftovers(&self, is_wanted: impl Fn(&str) -> bool) -> io::Result<Vec<Retired>> {
-        Ok(self.in_place()?.into_iter().map(|entry| entry.copy).filter(|copy| !is_wanted(&copy.volume)).collect())
+    /// Returns those copies and the snapshots.
+    fn unretired(&self) -> io::Result<Vec<Entry>> {
+        let mut entries = self.in_place()?;
+        // A pool that does not mount must not hold up the directories.
+        let Ok(Some(root)) = self.pool.root() else { return Ok(entries) };
+        for id in self.snapshots()? {
+            let path = root.join(SNAPSHOTS).join(&id);
+            let Some(found) = if_found(path.symlink_metadata())? else { continue };
+            entries.extend(Area::new(&root).describe(path, leftover(id, &found, Kind::LeftoverSnapshot))?);
+        }
+        Ok(entries)
     }
 
-    /// Retires a leftover under its ID, because a person has named it. Does nothing if no copy in a volume's place has that ID.
+    /// Lists the snapshots, and the copies in a volume's place, for whose name `is_wanted` does not hold. They stay where they are, since a later
+    /// restore may bring their volume back.
+    pub fn leftovers(&self, is_wanted: impl Fn(&str) -> bool) -> io::Result<Vec<Retired>> {
+        Ok(self.unretired()?.into_iter().map(|entry| entry.copy).filter(|copy| !is_wanted(&copy.volume)).collect())
+    }
+
+    /// Retires a leftover under its ID, because a person has named it. Does nothing if no leftover has that ID.
     pub fn retire_leftover(&self, id: &str) -> io::Result<()> {
-        let Some(Entry { area, path, copy }) = self.in_place()?.into_iter().find(|it| it.copy.id == id) else {
+        let Some(Entry { area, path, copy }) = self.unretired()?.into_iter().find(|it| it.copy.id == id) else {
             return Ok(());
         };
         let (name, is_image) = (copy.volume.clone(), copy.shape.is_some());
         let retired = Retired { id: copy.id, ..new_copy(&name, copy.kind, copy.fate) };
+        if copy.kind == Kind::LeftoverSnapshot {
+            // The pool's lock keeps a snapshot from being freed while it is being copied.
+            let _room = image_files::lock(area.parent())?;
+            return area.retire_as(&path, retired).map(drop);
+        }
         if is_image {
             return self.detach_and(&name, |directory| area.retire_as(directory, retired)).map(drop);
         }

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use keelson_objects::storage::sized::Shape;
 use serde_json::{Value, json};
 
+use crate::image::{Report, with_slack};
 use crate::lineage::{Lineage, Order};
 use crate::moves::{ARRIVAL, Arrival};
 use crate::outdated::{Held, Newer, Provenance, Remembered, Role, SURVEY, Survey};
@@ -150,6 +151,14 @@ pub fn converted(volume: &Volume, responses: &Responses) -> Option<Shape> {
     let is_own = |held: &&Held| held.volume == volume.name && held.role == Role::Primary;
     let [own] = Vec::from_iter(responses.copies.get(&volume.node)?.iter().filter(is_own))[..] else { return None };
     own.shape.filter(|_| volume.may_begin(Activity::Convert).is_ok())
+}
+
+/// Returns the report by which a volume of this capacity gets that of its image, if its objects are from before a growth.
+pub fn forgotten_growth(volume: &Volume, capacity: u64, responses: &Responses) -> Option<Report> {
+    let own = responses.own_copy(volume)?.shape?;
+    let has_grown = own.image_bytes() > with_slack(Shape { capacity, ..own }).image_bytes();
+    (has_grown && volume.image.report.grown < Some(own.capacity))
+        .then(|| Report { grown: Some(own.capacity), ..volume.image.report.clone() })
 }
 
 /// Returns the arrival by which a volume gets the generation that its own copy has, if its objects have forgotten that. Otherwise a

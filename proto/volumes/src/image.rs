@@ -1,5 +1,6 @@
 //! What the controllers ask of a volume's [image](keelson_objects::storage::sized), and what its agent reports.
 
+use keelson_objects::storage::sized::Shape;
 use serde::{Deserialize, Serialize};
 
 use crate::lineage::Lineage;
@@ -71,6 +72,11 @@ pub enum Fault {
     Missing,
     /// The disk has shut down, or the image is so damaged that it does not mount.
     DiskFailed,
+}
+
+/// Returns the shape of a restored image. The files of a volume that was full need a little more when they are written in another order.
+pub fn with_slack(shape: Shape) -> Shape {
+    Shape { capacity: shape.capacity + shape.capacity / 64, ..shape }
 }
 
 /// How the operation with this ID has ended.

@@ -29,6 +29,8 @@ pub enum Kind {
     Unfinished,
     /// A copy in a volume's place, of which the cluster knows no volume on this node. It is retired only when a person names it.
     Leftover,
+    /// The same for a snapshot, of which the cluster has no VolumeSnapshotContent.
+    LeftoverSnapshot,
 }
 
 impl fmt::Display for Kind {
@@ -45,6 +47,7 @@ impl fmt::Display for Kind {
             Kind::CheckedStandby => "standby at a check",
             Kind::Unfinished => "unfinished copy",
             Kind::Leftover => "leftover volume",
+            Kind::LeftoverSnapshot => "leftover snapshot",
         })
     }
 }

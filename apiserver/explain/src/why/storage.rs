@@ -207,11 +207,15 @@ fn lost_node(inquiry: &Inquiry, volume: &str) -> Option<Problem> {
 pub fn lost_data(inquiry: &Inquiry, object: &Meta, volume: &str) -> Option<Problem> {
     let mut events = inquiry.events(object);
     events.retain(|event| matches!(&*event.reason, DATA_LOST | DATA_PRESENT));
-    // What an earlier node of the volume has reported no longer holds.
-    let home = events.first().and_then(|_| home_of(inquiry, volume));
-    let is_of_home =
-        |event: &Event| non_empty(&event.source.host).zip(home.as_deref()).is_none_or(|(host, home)| host == home);
-    let newest = events.into_iter().find(is_of_home)?;
+    // What was reported before the volume came to its present node, or by another one, no longer holds.
+    let found = events.first().and_then(|_| inquiry.get(VOLUMES, "", volume).found());
+    let state = found.map(|found| keelson_volume::Volume::of_value(&found)).unwrap_or_default();
+    let newest = events.into_iter().find(|event| {
+        let is_of_other_node =
+            non_empty(&event.source.host).zip(non_empty(&state.node)).is_some_and(|(host, own)| host != own);
+        !is_of_other_node
+            && event.last.0.zip(state.moves.arrival.as_ref()).is_none_or(|(time, arrival)| time >= arrival.at)
+    })?;
     let problem = VolumeDataLost(volume.into()).of(object).shared(volume).detail(Detail::Quote(newest.message));
     let node = node_of(inquiry, volume).map(|node| node.to_ref());
     (newest.reason == DATA_LOST).then(|| node.into_iter().fold(problem, Problem::involving))

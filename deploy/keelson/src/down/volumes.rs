@@ -7,7 +7,7 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::PersistentVolume;
 use keelson_cli::{Error, Result, output, say};
 use keelson_client::ListOptions;
-use keelson_copier::RETIRED;
+use keelson_copier::{RETIRED, SNAPSHOTS, STANDBYS};
 use keelson_objects::storage::directories::NODE;
 use keelson_supervisor::cluster::{Cluster, Layout};
 use keelson_supervisor::{api, files};
@@ -63,13 +63,14 @@ fn doomed(layout: &Layout, cluster: &Cluster, unmounted: &[PathBuf]) -> Vec<Path
     let sized = cluster.node_names().into_iter().map(|node| sized::Directory::of(layout, &node));
     doomed.extend(sized.filter(|directory| is_deleted(&directory.0)).flat_map(|directory| directory.mount_points()));
     doomed.retain(|volume| !is_hidden(volume));
-    // A retired copy may be the last one of its volume.
+    // A retired copy, a snapshot or a standby may have data that no volume has.
     for directory in cluster.node_names().iter().map(|node| sized::Directory::of(layout, node)) {
-        let areas = [directory.0.with_file_name(RETIRED), directory.images().join(RETIRED)];
+        let mut areas = Vec::from_iter(Some(directory.0.with_file_name(RETIRED)).filter(is_deleted));
         // The pool is a mount itself.
-        let is_in_purge = [is_deleted(&areas[0]), is_deleted(&directory.0)];
-        let areas = areas.iter().zip(is_in_purge).filter(|(_, is_in_purge)| *is_in_purge);
-        doomed.extend(areas.flat_map(|(area, _)| files::entries(area)));
+        if is_deleted(&directory.0) {
+            areas.extend([RETIRED, SNAPSHOTS, STANDBYS].map(|area| directory.images().join(area)));
+        }
+        doomed.extend(areas.iter().flat_map(|area| files::entries(area)).filter(|copy| !is_hidden(copy)));
     }
     doomed
 }

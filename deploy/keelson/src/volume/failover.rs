@@ -155,9 +155,9 @@ async fn check_nodes(
         Err(Obstacle::PrimaryHealthy) => Err(unchanged(format!("{from} is healthy and a failover loses data")).hint(
             format!("a lost node is NotReady within a minute. To lose nothing: keelson volume move {key} --to {to}"),
         )),
-        Err(Obstacle::NoCopy) => {
-            Err(unchanged(format!("{to} has no whole copy")).hint(format!("bring {from} back, or restore a backup")))
-        }
+        Err(Obstacle::NoCopy) => Err(unchanged(format!("{to} has no whole copy")).hint(format!(
+            "bring {from} back, recover a former standby if `keelson volumes` lists one, or restore a backup"
+        ))),
         Err(other) => Err(unchanged(other.to_string())),
     }
 }

@@ -59,7 +59,7 @@ impl Found {
     /// Runs a job on the retired copy. A leftover is retired first.
     async fn run(&self, job: Job) -> Result<()> {
         let id = &self.copy.id;
-        if self.copy.kind == Kind::Leftover {
+        if matches!(self.copy.kind, Kind::Leftover | Kind::LeftoverSnapshot) {
             self.agent.run::<()>(id, &Job::RetireLeftover { id: id.clone() }, &mut []).await?;
         }
         self.agent.run(id, &job, &mut []).await

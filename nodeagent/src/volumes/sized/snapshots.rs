@@ -68,6 +68,11 @@ pub async fn provide(shared: &Shared, names: &[String]) -> Result<(), BoxError> 
             }),
             Err(error) => unready(&error.to_string()),
         };
+        if let Some((id, snapshot)) =
+            content.id().zip(owner(&content.spec.volume_snapshot_ref)).filter(|_| found.is_ok())
+        {
+            shared.on_disk(id, move |images, id| images.note_snapshot_owner(id, &snapshot)).await?;
+        }
         api.patch_status(&names[index], &Patch::Merge(json!({"status": status}))).await?;
     }
     found.map(drop)

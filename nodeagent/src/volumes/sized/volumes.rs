@@ -142,13 +142,21 @@ pub async fn drop_conversion(shared: &Shared, name: &str) -> Result<(), BoxError
     shared.on_disk(name, |images, name| images.discard(Scratch::Conversion(name))).await
 }
 
-/// Detaches a volume whose file system has shut down, so that it is mounted again. XFS restarts only when its last mount has gone,
+const SHUT_DOWN: &str = "The volume's file system has shut down, because its node's disk is full or has failed. Its containers are \
+    restarted when it can be mounted again";
+const REPLACED: &str = "The volume's image has been removed or replaced on its node while it was attached. Its containers are \
+    restarted when it has an image. What they have written becomes a retired copy, which needs room on that node";
+
+/// Detaches a volume whose file system has shut down or whose image was replaced, so that it is mounted again. XFS restarts only when its last mount has gone,
 /// so the volume's containers are stopped. They restart by their pod's policy.
 pub async fn recover(shared: &Shared, name: &str) -> Result<(), BoxError> {
     if let Some(volume) = shared.volumes.get("", name) {
-        let message = "The volume's file system has shut down, because its node's disk is full or has failed. Its containers are \
-            restarted when it can be mounted again";
-        shared.context.recorder.warning(&subject(&volume), "VolumeShutDown", message);
+        let (reason, message) = if shared.on_disk(name, |images, name| Ok(images.is_replaced(name))).await? {
+            ("VolumeReplaced", REPLACED)
+        } else {
+            ("VolumeShutDown", SHUT_DOWN)
+        };
+        shared.context.recorder.warning(&subject(&volume), reason, message);
         stop_users(&shared.context, volume).await?;
     }
     shared.on_disk(name, |images, name| images.detach(name)).await?;

@@ -10,12 +10,13 @@ use std::path::Path;
 use keelson_copier::{Damage, Fill, Inspection, RestoreOptions, Restored, TOP, UNFINISHED};
 use keelson_files::Durable;
 use keelson_objects::storage::sized::{Mode, Shape};
+use keelson_volume::image::with_slack;
 use keelson_volume::lineage::Lineage;
 use keelson_volume::retired::{Fate, Kind};
 
 use crate::record;
 use crate::repository::{Snapshot, plain_name};
-use crate::sized::{Images, Slot, with_slack};
+use crate::sized::{Images, Slot};
 use crate::untrusted::{if_found, remove_tree};
 use room::Room;
 use writer::Writer;

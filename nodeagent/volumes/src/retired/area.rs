@@ -106,13 +106,27 @@ impl Area {
     /// Retires a reflink of the image in a directory, which is about to be overwritten. Returns the copy's ID.
     pub fn retire_reflink(&self, directory: &Path, volume: &str, kind: Kind, fate: Fate) -> io::Result<String> {
         let (image, mode) = image_files::image_in(directory)?.ok_or(io::ErrorKind::NotFound)?;
-        let (reflink, copy) = (image_files::draft(&self.parent)?, new_copy(volume, kind, fate));
+        let reflink = image_files::draft(&self.parent)?;
         extents::share(&image, &reflink, 0..image.metadata()?.len())?;
+        self.retire_draft(&reflink, mode, directory, volume, kind, fate)
+    }
+
+    /// Retires an image that has no name yet, with the owner of a directory. Returns the copy's ID.
+    pub fn retire_draft(
+        &self,
+        draft: &File,
+        mode: Mode,
+        directory: &Path,
+        volume: &str,
+        kind: Kind,
+        fate: Fate,
+    ) -> io::Result<String> {
+        let copy = new_copy(volume, kind, fate);
         let path = self.path_of(&copy);
         self.create()?;
         Durable.create_directory(&path, 0o700)?;
         owner::read(directory).inspect(|owner| owner::write(&path, owner));
-        image_files::link(&reflink, &path.join(image_files::file_name(mode))).map(|()| copy.id)
+        image_files::link(draft, &path.join(image_files::file_name(mode))).map(|()| copy.id)
     }
 
     pub(super) fn entries(&self) -> io::Result<Vec<Entry>> {

@@ -5,7 +5,7 @@ use std::io;
 use keelson_objects::storage::sized::{Mode, Shape};
 use keelson_volume::retired::{Fate, KEPT_FOR, Kind, Owner};
 
-use crate::sized::tests::{Node, SMALL};
+use crate::sized::tests::{BLOCK, Node, SMALL};
 use crate::sized::{Deletion, Slot};
 
 const MIB: u64 = 1 << 20;
@@ -120,5 +120,47 @@ fn what_release_0_7_has_set_aside_is_adopted() -> io::Result<()> {
     let expected = [("a.b", false, Fate::Kept), ("a.b", true, Fate::Kept), ("c", false, Fate::Released)];
     assert_eq!(found, expected.map(|(volume, is_image, fate)| (volume.to_owned(), is_image, fate)));
     assert_eq!(node.shell("cd disk/volumes; cat .retired/*/f .sized/images/.retired/*/block"), "rows\nrows\nrows");
+    Ok(())
+}
+
+#[test]
+fn what_was_written_to_a_replaced_image_is_retired() -> io::Result<()> {
+    let node = Node::new("xfs");
+    node.create("v", SMALL)?;
+    node.shell("echo early >$v/a; sync -f $v; (cd disk/volumes/.sized/images/v; cp -a filesystem new; mv new filesystem); echo late >$v/a");
+    assert_eq!(node.images.shut_down()?, ["v"]);
+    node.images.attach("v", Mode::Filesystem)?;
+    assert_eq!(kinds(&node), [(Kind::Displaced, Fate::Kept)]);
+    let retirement = node.images.pool.retirement();
+    retirement.recover(&retirement.list()?[0].id, "w")?;
+    node.images.attach("w", Mode::Filesystem)?;
+    assert_eq!(node.shell("cat $v/a $w/a"), "early\nlate");
+    Ok(())
+}
+
+#[test]
+fn a_damaged_snapshot_replaces_no_volume_and_is_a_leftover_once_it_is_unknown() -> io::Result<()> {
+    let node = Node::new("xfs");
+    node.create("v", SMALL)?;
+    node.snapshot("")?;
+    node.shell("echo late >$v/a; truncate -s 1M disk/volumes/.sized/images/.snapshots/s/filesystem");
+    assert!(node.images.roll_back("v", SMALL, "s", "1").unwrap_err().to_string().contains("is damaged"));
+    assert_eq!((node.shell("cat $v/a"), kinds(&node)), ("late".to_owned(), Vec::new()));
+
+    let [leftover] = &node.images.leftovers(|name| name == "v")?[..] else { panic!("there is one leftover") };
+    node.images.retire_leftover(&leftover.id)?;
+    assert_eq!((node.images.snapshots()?, kinds(&node)), (Vec::new(), vec![(Kind::LeftoverSnapshot, Fate::Kept)]));
+    Ok(())
+}
+
+#[test]
+fn what_was_written_to_a_removed_image_is_retired() -> io::Result<()> {
+    let node = Node::new("ext4");
+    node.create("v", BLOCK)?;
+    node.shell("rm -r disk/volumes/.sized/pool/v; echo late >$v");
+    assert_eq!(node.images.shut_down()?, ["v"]);
+    node.images.detach("v")?;
+    assert_eq!((kinds(&node), node.images.shut_down()?), (vec![(Kind::Displaced, Fate::Kept)], Vec::new()));
+    assert_eq!(node.shell("head -c 4 disk/volumes/.sized/pool/.retired/*/block"), "late");
     Ok(())
 }

@@ -29,12 +29,17 @@ impl Attachment {
         self.path.parent().expect("the path lies within its mount")
     }
 
-    fn device(&self) -> io::Result<Option<LoopDevice>> {
+    pub fn device(&self) -> io::Result<Option<LoopDevice>> {
         if_found(
             self.path
                 .metadata()
                 .and_then(|found| LoopDevice::by_number(if found.is_dir() { found.dev() } else { found.rdev() })),
         )
+    }
+
+    /// Returns the mode of a volume that is attached.
+    pub fn mode(&self) -> Mode {
+        if self.path.is_dir() { Mode::Filesystem } else { Mode::Block }
     }
 
     pub fn has_shut_down(&self) -> bool {

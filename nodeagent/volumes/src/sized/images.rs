@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use keelson_copier::TOP;
+use keelson_copier::{SNAPSHOTS, STANDBYS, TOP};
 use keelson_files::{Durable, sync_file_system};
 use keelson_objects::storage::sized::{MOUNTS, Mode, Shape, relative_path};
 use keelson_volume::retired::{Fate, Kind, Owner};
@@ -14,7 +14,7 @@ use xattr::FileExt as _;
 
 use super::attachment::Attachment;
 use super::loop_device::LoopDevice;
-use super::pool::{Pool, STANDBYS};
+use super::pool::Pool;
 use super::xfs::{self, Mount};
 use crate::extents;
 use crate::image_files::{self, file_name, image_in, lock, names_in};
@@ -23,7 +23,6 @@ use crate::repository::plain_name;
 use crate::retired::{Area, owner};
 use crate::untrusted::if_found;
 
-const SNAPSHOTS: &str = ".snapshots";
 const CONVERTED: &str = ".converted";
 const BASELINES: &str = ".baselines";
 /// The kernel frees a device a moment after its last mount has gone.
@@ -32,11 +31,6 @@ const DETACH_TIMEOUT: Duration = Duration::from_secs(10);
 const ROLLBACK: &str = "user.keelson.rollback";
 /// The attribute of a volume's image that has the generation at which it ceased to be a standby's copy.
 pub const GENERATION: &str = "user.keelson.generation";
-
-/// Returns the shape of a restored image. The files of a volume that was full need a little more when they are written in another order.
-pub fn with_slack(shape: Shape) -> Shape {
-    Shape { capacity: shape.capacity + shape.capacity / 64, ..shape }
-}
 
 /// Identifies an image by its purpose and its name, which together give its directory in the pool.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -127,6 +121,12 @@ impl Images {
         self.copy_directory(name).map(|copy| copy.iter().for_each(|directory| owner::write(directory, owner)))
     }
 
+    /// Notes the VolumeSnapshot to which a snapshot's data belongs.
+    pub fn note_snapshot_owner(&self, id: &str, owner: &Owner) -> io::Result<()> {
+        self.directory(&Slot::Snapshot(id.to_owned()))?.inspect(|directory| owner::write(directory, owner));
+        Ok(())
+    }
+
     /// Fails if the volume has an image with a file system that does not mount, with `InvalidData` if that is damaged.
     pub(crate) fn check_mount(&self, name: &str) -> io::Result<()> {
         let _lock = self.lock(name)?;
@@ -134,9 +134,13 @@ impl Images {
         if self.attachment(name).serves(&image)? {
             return Ok(());
         }
+        self.try_mount(&image)
+    }
+
+    fn try_mount(&self, image: &File) -> io::Result<()> {
         // The volume may be attached before this mount's device has gone, and then goes on with that.
-        let untimed = xfs::reopen_without_times(&self.pool.create()?, &image);
-        let mount = Mount::new(untimed.as_ref().unwrap_or(&image))?;
+        let untimed = xfs::reopen_without_times(&self.pool.create()?, image);
+        let mount = Mount::new(untimed.as_ref().unwrap_or(image))?;
         std::fs::read_dir(mount.path().join(TOP))?.next().transpose().map(drop)
     }
 
@@ -201,6 +205,7 @@ impl Images {
     /// the volume.
     pub fn roll_back(&self, name: &str, shape: Shape, snapshot: &str, id: &str) -> io::Result<()> {
         let (_lock, root) = (self.lock(name)?, self.pool.create()?);
+        self.retire_replaced(name)?;
         let present = self.open(&Slot::Volume(name.to_owned()), shape.mode)?;
         if present.get_xattr(ROLLBACK)?.as_deref() == Some(id.as_bytes()) {
             return Ok(());
@@ -214,6 +219,13 @@ impl Images {
         present.get_xattr(GENERATION)?.map_or(Ok(()), |generation| copy.set_xattr(GENERATION, &generation))?;
         Durable.remove(&temporary)?;
         image_files::link(&copy, &temporary)?;
+        // Any other error may come from a full disk, on which a rollback has to work.
+        if shape.mode == Mode::Filesystem
+            && self.try_mount(&copy).is_err_and(|error| error.kind() == io::ErrorKind::InvalidData)
+        {
+            Durable.remove(&temporary)?;
+            return Err(io::Error::other("the snapshot is damaged and does not mount, so the volume stays as it is"));
+        }
         self.attachment(name).detach(Some(&present))?;
         Area::new(&root).retire_reflink(&root.join(name), name, Kind::BeforeRollback, Fate::Released)?;
         Durable.rename(&temporary, &root.join(name).join(file_name(shape.mode)))?;
@@ -229,6 +241,7 @@ impl Images {
         let (_lock, attachment) = (self.lock(name)?, self.attachment(name));
         let Some(image) = if_found(self.open(&Slot::Volume(name.to_owned()), mode))? else { return Ok(false) };
         if !attachment.serves(&image)? {
+            self.retire_replaced(name)?;
             let length = image.metadata()?.len();
             // A copied image may have holes, and be longer than its file system. Errors are ignored, since a full disk must not
             // keep pods from the data.
@@ -260,6 +273,7 @@ impl Images {
         // Locking and opening both fail if the pool has shut down, and the pool can be mounted again only when its volumes are
         // detached.
         let (_lock, image) = (self.lock(name), self.find(&Slot::Volume(name.to_owned())).ok().flatten());
+        self.retire_replaced(name)?;
         self.attachment(name).detach(image.as_ref().map(|(image, _)| image))
     }
 
@@ -282,6 +296,7 @@ impl Images {
     pub(crate) fn detach_and<T>(&self, name: &str, rename: impl FnOnce(&Path) -> io::Result<T>) -> io::Result<T> {
         let _lock = self.lock(name)?;
         let (image, _) = self.find(&Slot::Volume(name.to_owned()))?.ok_or(io::ErrorKind::NotFound)?;
+        self.retire_replaced(name)?;
         self.attachment(name).detach(Some(&image))?;
         image_files::sync(&image)?;
         rename(&self.pool.create()?.join(name))
@@ -301,10 +316,13 @@ impl Images {
         self.attachment(name).resize(present.max(shape.image_bytes()))
     }
 
-    /// Returns the volumes whose file system or pool has shut down, which have to be detached and attached again.
+    /// Returns the volumes whose file system or pool has shut down, or whose image was replaced. They have to be detached and attached again.
     pub fn shut_down(&self) -> io::Result<Vec<String>> {
         let has_failed = if self.pool.root().is_ok() { Attachment::has_shut_down } else { Attachment::is_dead };
-        Ok(names_in(&self.pool.path(MOUNTS))?.into_iter().filter(|name| has_failed(&self.attachment(name))).collect())
+        Ok(names_in(&self.pool.path(MOUNTS))?
+            .into_iter()
+            .filter(|name| has_failed(&self.attachment(name)) || self.is_replaced(name))
+            .collect())
     }
 
     /// Returns the bytes in use of each volume that is attached. A block volume counts as full.

@@ -13,12 +13,13 @@ mod mtimes;
 pub(crate) mod periods;
 pub(crate) mod pool;
 mod removal;
+mod replaced;
 pub mod snapshots;
 #[cfg(test)]
 pub(crate) mod tests;
 mod xfs;
 
-pub(crate) use images::{GENERATION, with_slack};
+pub(crate) use images::GENERATION;
 pub use images::{Images, Slot};
 pub use mtimes::Mtimes;
 pub use pool::{Pool, Reserve, Usage};

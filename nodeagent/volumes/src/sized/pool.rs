@@ -9,6 +9,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use bytesize::ByteSize;
+use keelson_copier::STANDBYS;
 use keelson_files::Durable;
 use keelson_objects::storage::sized::DIRECTORY;
 use nix::unistd::AccessFlags;
@@ -21,8 +22,6 @@ use crate::image_files::{draft, image_in, link, lock, names_in, open};
 use crate::kernel::Disk;
 use crate::retired::Retirement;
 
-/// The directory in a pool that has a directory for each standby copy.
-pub const STANDBYS: &str = ".standby";
 const NATIVE: &str = "images";
 const FILE: &str = "pool.xfs";
 const MOUNT_POINT: &str = "pool";

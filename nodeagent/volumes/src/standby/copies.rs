@@ -6,6 +6,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use keelson_copier::STANDBYS;
 use keelson_files::Durable;
 use keelson_volume::Volume;
 use keelson_volume::replica::{self, Holding, Record};
@@ -19,7 +20,6 @@ use super::versions::generation_of;
 use crate::image_files;
 use crate::record;
 use crate::retired::{Area, owner};
-use crate::sized::pool::STANDBYS;
 use crate::sized::{GENERATION, Images, Slot};
 use crate::untrusted::if_found;
 

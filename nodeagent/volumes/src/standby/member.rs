@@ -8,6 +8,7 @@ use std::os::unix::fs::FileExt as _;
 use jiff::Timestamp;
 use keelson_files::Durable;
 use keelson_objects::storage::sized::Shape;
+use keelson_volume::image::with_slack;
 use keelson_volume::replica::{self, Grant, Offer, Record, Rejection, Version};
 use keelson_volume::retired::{Fate, Kind};
 
@@ -19,7 +20,7 @@ use crate::extents;
 use crate::image_files;
 use crate::moves::protocol::Checksummer;
 use crate::retired::Area;
-use crate::sized::{Images, with_slack};
+use crate::sized::Images;
 
 pub(super) struct Member {
     pub grant: Grant,

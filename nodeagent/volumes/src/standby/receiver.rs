@@ -5,7 +5,7 @@ use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use keelson_copier::frame;
+use keelson_copier::{STANDBYS, frame};
 use keelson_files::Volatile;
 use keelson_objects::storage::sized::Shape;
 use keelson_volume::lineage::Lineage;
@@ -16,7 +16,7 @@ use super::member::Member;
 use super::protocol::{COMPARED_BYTES, Message, Welcome, checksums};
 use crate::kernel::boot_time;
 use crate::moves::protocol::{Checksummer, Reply};
-use crate::sized::{Images, pool};
+use crate::sized::Images;
 
 fn out_of_order() -> io::Error {
     io::Error::other("the primary does not keep to the protocol")
@@ -58,7 +58,7 @@ impl<'a> Receiver<'a> {
         // Open all members before returning the first error, so that each copy records whether it is ahead.
         let opened = Vec::from_iter(granted.into_iter().zip(sent).map(open));
         let members = opened.into_iter().collect::<io::Result<_>>()?;
-        journal::sweep(&images.pool.create()?.join(pool::STANDBYS))?;
+        journal::sweep(&images.pool.create()?.join(STANDBYS))?;
         Ok(Receiver {
             images,
             peer,

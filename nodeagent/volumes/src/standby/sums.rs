@@ -5,6 +5,7 @@
 
 use std::fs::File;
 use std::io;
+use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
@@ -16,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use xattr::FileExt as _;
 
 use super::baseline::{Identity, identity};
-use super::protocol::{COMPARED_BYTES, Content, Damaged, read_pieces};
+use super::protocol::{COMPARED_BYTES, Content, Damaged, PIECE_BYTES, read_pieces};
 use crate::extents;
 use crate::image_files;
 use crate::moves::protocol::Checksummer;
@@ -151,19 +152,11 @@ impl Sums {
     /// Reads the image until the deadline, beginning with what has gone unchecked the longest, and returns true if it is damaged. A
     /// whole check is then due, which repairs the copy when its primary returns.
     pub fn find_damage(&mut self, image: &File, deadline: Instant) -> io::Result<bool> {
-        let covered = self.file.metadata()?.len() / SUM_BYTES as u64 * BLOCK_BYTES as u64;
-        let length = image.metadata()?.len().min(covered);
-        let (next, mut is_damaged) = (self.state.next.min(length), false);
+        // The checksums give the length, because the image may have been cut short.
+        let length = self.file.metadata()?.len() / SUM_BYTES as u64 * BLOCK_BYTES as u64;
+        let next = self.state.next.min(length) / PIECE_BYTES * PIECE_BYTES;
         for range in [next..length, 0..next].into_iter().flat_map(|part| extents::split(part, COMPARED_BYTES)) {
-            read_pieces(image, range, |offset, content| {
-                is_damaged |= match content {
-                    Content::Unwritten => false,
-                    Content::Data(data) => self.blame(offset, data)? == Damaged::Standby,
-                    Content::Unreadable => true,
-                };
-                Ok(())
-            })?;
-            if is_damaged {
+            if self.is_damaged(image, range)? {
                 let damaged_at = Some(Timestamp::now().as_second());
                 (self.state.next, self.state.checks) = (0, Checks { checked_at: None, damaged_at });
                 return self.store_state().map(|()| true);
@@ -173,5 +166,23 @@ impl Sums {
             }
         }
         Ok(false)
+    }
+
+    fn is_damaged(&self, image: &File, range: Range<u64>) -> io::Result<bool> {
+        let stored = self.stored(range.start, position(range.end - range.start) as usize)?;
+        let (mut of_pieces, mut is_damaged) = (stored.chunks(position(PIECE_BYTES) as usize), false);
+        let read = read_pieces(image, range, |offset, content| {
+            let was_sent_data = of_pieces.next().is_some_and(|sums| sums.iter().any(|byte| *byte != 0));
+            is_damaged |= match content {
+                Content::Unwritten => was_sent_data,
+                Content::Data(data) => self.blame(offset, data)? == Damaged::Standby,
+                Content::Unreadable => true,
+            };
+            Ok(())
+        });
+        match read {
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(true),
+            read => read.map(|()| is_damaged),
+        }
     }
 }

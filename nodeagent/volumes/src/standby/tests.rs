@@ -281,7 +281,7 @@ fn no_update_follows_the_version_that_a_move_takes_along() -> io::Result<()> {
 #[test]
 fn an_image_with_the_slack_of_a_restore_is_accepted() -> io::Result<()> {
     let (a, b) = (Node::new("xfs"), Node::new("xfs"));
-    NAMES.iter().try_for_each(|name| a.images.create(name, crate::sized::with_slack(BLOCK)))?;
+    NAMES.iter().try_for_each(|name| a.images.create(name, keelson_volume::image::with_slack(BLOCK)))?;
     assert!(matches!(session(&a, &b, |update| update()), Notice::Updated(_)));
     Ok(())
 }
@@ -362,6 +362,16 @@ fn a_damaged_standby_takes_over_only_if_a_person_accepts_that() {
     assert_eq!(fail_over(&b, false), Ok(()));
     damage();
     assert_eq!(fail_over(&b, true), Ok(()));
+}
+
+#[test]
+fn a_standby_that_is_cut_short_is_damaged() -> io::Result<()> {
+    let (_a, b) = synced_pair();
+    for length in [(3 << 20) + 5, 1 << 20] {
+        b.images.find(&Slot::Standby("w".into()))?.unwrap().0.set_len(length)?;
+        assert_eq!(fail_over(&b, false), Err(DAMAGED.to_owned()), "{length}");
+    }
+    Ok(())
 }
 
 #[test]

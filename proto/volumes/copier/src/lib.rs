@@ -31,6 +31,9 @@ pub const TOP: &str = "volume";
 pub const UNFINISHED: &str = ".restoring";
 /// The directory, in the folder and in the pool of images, that has the retired copies.
 pub const RETIRED: &str = ".retired";
+/// The directories in a pool that have the snapshots, and the copies of other nodes' volumes.
+pub const SNAPSHOTS: &str = ".snapshots";
+pub const STANDBYS: &str = ".standby";
 
 /// The 64 bytes of a repository's master key, in hex.
 #[derive(Clone, Serialize, Deserialize)]

@@ -2,6 +2,7 @@
 
 use keelson_volume::retired::{Fate, Kind, Retired};
 use keelson_volume::standby::REQUEST;
+use serde_json::json;
 
 use super::backups::{assert_fails, assert_says, keelson};
 use super::standbys::{Cluster, LEFT, RIGHT};
@@ -85,6 +86,39 @@ pub fn come_back_as_claims() -> Result<()> {
     keelson(&format!("volume erase {}", snapshot.id))?;
     assert_eq!(retired_copies(&server)?, []);
     assert_fails(keelson(&format!("volume recover {}", snapshot.id)), "no node that responds has");
+
+    // The restored cluster knows nothing of a later growth and a later snapshot.
+    let wait_until_grown =
+        || server.kubectl("wait pvc/db --for=jsonpath={.status.capacity.storage}=230Mi --timeout=120s");
+    keelson("backup $SAFE/last")?;
+    server.kubectl(r#"patch pvc db --patch={"spec":{"resources":{"requests":{"storage":"230Mi"}}}}"#)?;
+    wait_until_grown()?;
+    keelson("volume snapshot db --name=later")?;
+    assert_eq!(retired_copies(&server)?, []);
+    keelson("down")?;
+    keelson("restore $SAFE/last --replace")?;
+    wait_until_grown()?;
+    let [forgotten] = eventually("the snapshot is a leftover", || {
+        <[Retired; 1]>::try_from(retired_copies(&server)?).map_err(|all| format!("{all:?}").into())
+    })?;
+    assert_eq!((forgotten.kind, forgotten.title()), (Kind::LeftoverSnapshot, "default/later".to_owned()));
+    assert_eq!(recover(&server, &forgotten, "later", &image, "node-1")?, "snapshot");
+
+    // The period of a volume that was retained begins when it is to be deleted.
+    server.kubectl("delete pod later")?;
+    let (volume, policy) =
+        (format!("pv/recovered-{}", forgotten.id), |it: &str| json!({"spec": {"persistentVolumeReclaimPolicy": it}}));
+    server.kubectl(&format!("patch {volume} --patch={}", policy("Retain")))?;
+    server.kubectl("delete pvc later")?;
+    server.kubectl(&format!("wait {volume} --for=jsonpath={{.status.phase}}=Released --timeout=120s"))?;
+    let long_ago = json!({"status": {"lastPhaseTransitionTime": "2020-01-01T00:00:00Z"}});
+    assert_says(
+        &server.kubectl(&format!("patch {volume} --subresource=status --patch={long_ago} --output=json"))?,
+        "2020-01-01T",
+    );
+    let released =
+        server.kubectl(&format!("patch {volume} --patch={} --output=jsonpath={{.status}}", policy("Delete")))?;
+    assert!(released.contains("Released") && !released.contains("2020-01-01T"), "{released}");
     Ok(())
 }
 
