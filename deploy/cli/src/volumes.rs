@@ -12,6 +12,7 @@ use keelson_volume::moves::{self, Stage};
 use keelson_volume::retired::Retired;
 use keelson_volume::standby::Checks;
 use keelson_volume::{State, Summary, Volume};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -21,6 +22,8 @@ use crate::output::{self, Format};
 use crate::remote::{self, Remote};
 
 const NODE_TIMEOUT: Duration = Duration::from_secs(5);
+/// After a node's power cut, each idle connection that the API server still has to it fails one request.
+const NODE_ATTEMPTS: usize = 8;
 const PARALLEL_NODES: usize = 32;
 const UNKNOWN: &str = "-";
 
@@ -149,14 +152,25 @@ fn status<'a>(claim: &'a Value, volume: &Volume) -> &'a str {
 
 /// Returns the bytes in each of a node's volumes by its name, and nothing if the node does not respond.
 pub async fn used_bytes(remote: &Remote, node: &str) -> HashMap<String, u64> {
-    let path = format!("/api/v1/nodes/{node}/proxy/stats/volumes");
-    in_time("ask a node", NODE_TIMEOUT, remote.get(&path)).await.unwrap_or_default()
+    read_stats(remote, node, "volumes").await
 }
 
 /// Returns a node's retired copies and leftovers, and nothing if the node does not respond.
 pub async fn retired_on(remote: &Remote, node: &str) -> Vec<Retired> {
-    let path = format!("/api/v1/nodes/{node}/proxy/stats/retired-copies");
-    in_time("ask a node", NODE_TIMEOUT, remote.get(&path)).await.unwrap_or_default()
+    read_stats(remote, node, "retired-copies").await
+}
+
+async fn read_stats<T: DeserializeOwned + Default>(remote: &Remote, node: &str, page: &str) -> T {
+    let path = format!("/api/v1/nodes/{node}/proxy/stats/{page}");
+    let read = async {
+        for _ in 1..NODE_ATTEMPTS {
+            if let Ok(read) = remote.get(&path).await {
+                return Ok(read);
+            }
+        }
+        remote.get(&path).await
+    };
+    in_time("ask a node", NODE_TIMEOUT, read).await.unwrap_or_default()
 }
 
 #[derive(Serialize)]

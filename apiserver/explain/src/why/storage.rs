@@ -5,7 +5,7 @@ use keelson_objects::quantity::Quantity;
 use keelson_objects::storage::damage::{DATA_LOST, DATA_PRESENT};
 use keelson_objects::storage::{PROVISIONED_BY, PROVISIONER, SELECTED_NODE, directories, sized};
 use keelson_volume::standby::{MAX_DATA_LOSS, REQUEST, max_data_loss};
-use keelson_volume::{Summary, sharing};
+use keelson_volume::{Summary, image, sharing};
 
 use super::prelude::*;
 use super::{nodes, snapshots};
@@ -146,17 +146,20 @@ fn failover(inquiry: &Inquiry, claim: &Claim) -> Option<Problem> {
     if volume.failover.is_some() {
         return Some(FailingOver(summary.node?).of(claim).involving(Ref::new("Node", "", &volume.node)));
     }
+    let is_down = |name: &str| {
+        let has_failed = |node: Node| !node.is_ready() || node.annotation(FENCE).is_some();
+        is_removed(inquiry, name) || inquiry.find("", name).is_some_and(has_failed)
+    };
+    let is_needed = volume.fault().is_some() || is_down(&volume.node);
     if volume.is_unconfirmed() {
-        return Some(StandbyUnconfirmed(summary.node?).of(claim));
+        let standby = summary.node?;
+        let cause = if is_needed && !is_down(&standby) { OnlyStandby } else { StandbyUnconfirmed };
+        return Some(cause(standby).of(claim));
     }
     // The standby lacks the writes of that copy too, so a failover is not the first choice.
     if volume.newer_copy().is_some() {
         return None;
     }
-    let is_down = |node: Node| !node.is_ready() || node.annotation(FENCE).is_some();
-    let is_needed = volume.fault().is_some()
-        || is_removed(inquiry, &volume.node)
-        || inquiry.find("", &volume.node).is_some_and(is_down);
     let why = summary.unprotected.clone().filter(|_| is_needed && summary.lag_seconds.is_some())?;
     let holder = volume.fault().and_then(|_| node_of(inquiry, &volume.name)).map(|node| node.to_ref());
     Some(holder.into_iter().fold(FailoverWaits(summary, why).of(claim), Problem::involving))
@@ -206,6 +209,12 @@ fn lost_node(inquiry: &Inquiry, volume: &str) -> Option<Problem> {
 /// `object` is the volume or its claim, which both get the agent's events.
 pub fn lost_data(inquiry: &Inquiry, object: &Meta, volume: &str) -> Option<Problem> {
     let mut events = inquiry.events(object);
+    if let Some(failure) =
+        events.iter().find(|event| event.reason == "ProvisioningFailed" && !event.source.host.is_empty())
+        && inquiry.find::<PersistentVolume>("", volume).is_some_and(|it| it.annotation(image::SOURCE).is_some())
+    {
+        return Some(CopyFailed(failure.message.clone()).of(object));
+    }
     events.retain(|event| matches!(&*event.reason, DATA_LOST | DATA_PRESENT));
     // What was reported before the volume came to its present node, or by another one, no longer holds.
     let found = events.first().and_then(|_| inquiry.get(VOLUMES, "", volume).found());

@@ -3,7 +3,7 @@
 use clap::Args;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod};
-use keelson_cli::{Error, Result, in_time, say};
+use keelson_cli::{Error, Result, in_time, output, say};
 use keelson_client::local_volumes::{annotate, health, state_of};
 use keelson_client::{Client, DeleteOptions, ObjectKey, Patch};
 use keelson_objects::fencing::CONDITION;
@@ -98,6 +98,9 @@ pub async fn command(client: &Client, options: &Options) -> Result<()> {
     }
     let lag = Summary::of(&json!(members[0]), |_| None, Timestamp::now().as_second()).map(|it| it.state);
     say!("The copy on {to} is {}.", lag.unwrap_or_default());
+    if let Some(why) = &group[0].unplaced {
+        output::warn(format_args!("Warning: its pods may not start on {to}: {why}."));
+    }
     if !options.yes && prompt::is_interactive() && !prompt::confirm("What it lacks will be lost. Fail over?")? {
         return Err(Error::new("nothing was changed"));
     }

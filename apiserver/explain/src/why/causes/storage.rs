@@ -47,6 +47,8 @@ causes! {
         "copy its data into a new claim, on a node with the label keelson.dev/nfs=true";
     VolumeDataLost(volume: String): "the data of the PersistentVolume {volume} is gone: its directory is missing on its node",
         ("{}", RECOVER_VOLUME.replace("NAME", volume));
+    CopyFailed(recorded: String) as NoVolume: "{this} gets no data from its source: {recorded}",
+        "remove that cause. If the source is gone or has left the node, delete this claim, which has no data yet, and create it again";
     VolumeDeleted(volume: String) as NoVolume: "the PersistentVolume {volume} of {this} has been deleted",
         ("if `keelson volumes` lists its data as a retired copy: {}", recover("ID"));
     VolumeNodeRemoved(volume: String, node: String) as VolumeDataLost:
@@ -102,6 +104,9 @@ causes! {
     StandbyAhead(node: String) as StandbyBehind:
         "{this} is older than its standby on {node}, because its disk or the cluster was restored. No new pod gets it",
         ("to go on with the newer data: {}. To give that up, remove the claim's annotation {REQUEST}", fail_over(this));
+    OnlyStandby(node: String) as StandbyBehind:
+        "the cluster was restored, and the node or the disk of {this} is down. Its standby on {node} may be its last copy",
+        ("bring the node back, or give up the latest writes: {}", fail_over(this));
     StandbyUnconfirmed(node: String) as StandbyBehind:
         "the cluster was restored, and the standby of {this} on {node} may have newer data. No new pod gets it until both nodes have compared their copies",
         ("start both nodes. To go on without that standby, remove the claim's annotation {REQUEST}");
