@@ -38,13 +38,18 @@ impl Responses {
         let standby = all().find(|(node, held)| held.role == Role::Standby && held.is_in_use(node, volume));
         let mut others = Vec::from_iter(all().filter(|(node, held)| held.is_valid() && !held.is_in_use(node, volume)));
         others.sort_by_key(|(_, held)| held.is_standby);
+        let leads_standby = |held: &Held| match standby {
+            Some((_, standby)) => !held.is_standby && held.provenance.has_all_of(&standby.provenance),
+            // What was found stays true while the standby's node does not respond.
+            None => volume.newer_copy().is_some_and(|found| found.leads_standby && found.id == held.id),
+        };
         let as_rival = |(node, held): (&String, &Held)| {
             Some(Newer {
                 node: node.clone(),
                 id: held.id.clone(),
                 provenance: held.as_rival_of(volume, claim, &self.known)?,
                 is_other_volume: held.volume != volume.name,
-                leads_standby: !held.is_standby && standby.is_some_and(|(_, it)| it.provenance == held.provenance),
+                leads_standby: leads_standby(held),
             })
         };
         others.into_iter().filter_map(as_rival).collect()
@@ -73,6 +78,12 @@ pub fn remember(volume: &Volume, own: Option<&Provenance>) -> Option<Remembered>
 }
 
 impl Provenance {
+    /// Returns true if this copy has all writes of the other one, and is of the same generation.
+    fn has_all_of(&self, other: &Provenance) -> bool {
+        let lineages = self.lineage.as_ref().zip(other.lineage.as_ref());
+        self.generation == other.generation && lineages.is_some_and(|(own, it)| own.continues(it))
+    }
+
     /// Returns true if this copy has writes that the other one lacks, and was not superseded by it.
     fn is_newer_than(&self, other: &Provenance) -> bool {
         match self.lineage.as_ref().zip(other.lineage.as_ref()).map(|(own, it)| own.compare(it)) {
@@ -363,7 +374,9 @@ mod tests {
         ]);
         assert_eq!(after(&restored(), &said).newer_copy().map(|newer| newer.node.as_str()), Some("c"));
         let pair = Some(Pair { id: "p".into(), node: "b".into(), members: vec!["v".into()] });
-        let switched = after(&Volume { pair, ..restored() }, &said).switched("b", Arrival { generation: 9, at: 0 });
+        let (found, mut said) = (after(&Volume { pair, ..restored() }, &said), said);
+        said.copies.remove("b");
+        let switched = after(&found, &said).switched("b", Arrival { generation: 9, at: 0 });
         let said = responses([("b", Role::Primary, copy(9, &last.branch(3)))]);
         assert_eq!(after(&switched, &said).hold(), Some(State::Outdated));
     }

@@ -141,6 +141,10 @@ fn outdated(inquiry: &Inquiry, claim: &Claim) -> Option<Problem> {
 fn failover(inquiry: &Inquiry, claim: &Claim) -> Option<Problem> {
     let (volume, summary) = standby(inquiry, claim)?;
     if volume.should_follow_standby() {
+        // A node that has yet to respond may have more than the standby.
+        if volume.awaits_nodes() && inquiry.find("", &volume.node).is_some_and(|node: Node| node.is_ready()) {
+            return Some(AwaitsNodes.of(claim));
+        }
         return Some(StandbyAhead(summary.node?).of(claim));
     }
     if volume.failover.is_some() {
