@@ -18,6 +18,7 @@ pub mod manifests;
 pub mod output;
 mod platform;
 mod progress;
+pub mod prompt;
 pub mod remote;
 pub mod trace;
 pub mod ui;

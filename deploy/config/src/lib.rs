@@ -8,6 +8,7 @@
 #![forbid(unsafe_code)]
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 
+mod amend;
 pub mod file;
 mod in_force;
 pub mod k3s;
@@ -16,5 +17,6 @@ mod settings;
 pub mod shared;
 pub mod spelling;
 
+pub use amend::drop_outdated_keys;
 pub use in_force::{Fingerprints, fingerprints, in_force};
 pub use settings::{ComponentFlags, note_origins, store_without_fallback, validate};

@@ -2,7 +2,6 @@
 
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 
-mod backup;
 mod certs;
 mod check;
 mod config;
@@ -152,9 +151,9 @@ enum Action {
         action: Option<keys::Action>,
     },
     /// Back up the store, the CA, keys and configuration to one file, and the volumes beside it, once or on a schedule
-    Backup(With<Root, backup::Options>),
+    Backup(With<Root, keelson_backup::command::Options>),
     /// Restore a cluster from a backup on this machine, and start it; or restore a namespace, a claim or files
-    Restore(With<Root, backup::RestoreOptions>),
+    Restore(With<Root, keelson_backup::restore::RestoreOptions>),
     /// Push images to the cluster, or load them on this machine, so that nodes need no registry
     #[command(mut_arg("namespace", keelson_cli::images::describe_namespace))]
     Images(With<Target, Nested<images::Action>>),
@@ -282,7 +281,7 @@ async fn act(action: Action) -> Result<()> {
         Action::Store { location, endpoints, action } => store::act(&layout(location)?, endpoints, action).await,
         Action::Certs { location, action } => certs::act(&layout(location)?, action).await,
         Action::Keys { location, action } => keys::act(&layout(location)?, action).await,
-        Action::Backup(it) => backup::backup(&layout(it.cluster)?, it.options).await,
+        Action::Backup(it) => keelson_backup::command::backup(&layout(it.cluster)?, it.options).await,
         Action::Restore(With { cluster: location, options }) => {
             let layout = layout(location)?;
             if let Ok(Some(cluster)) = Cluster::load(&layout) {
@@ -292,7 +291,11 @@ async fn act(action: Action) -> Result<()> {
             }
             // Only this process reads the backup, so the end of its terminal must not end it.
             let _hangups = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::hangup());
-            backup::restore(&layout, &options, Box::pin(up::up(&layout, up::Options::of_binaries(None)))).await
+            let up = Box::pin(up::up(&layout, up::Options::of_binaries(None)));
+            let report = async |lost: &[&str]| {
+                volume::accept::report_after_restore(&keelson_supervisor::api::client(&layout)?, lost).await
+            };
+            keelson_backup::restore::restore(&layout, &options, up, report).await
         }
         Action::Images(it) => {
             images::act(it.cluster.layout(), &it.cluster.given, &it.cluster.remote(), &it.options.action).await
@@ -326,7 +329,7 @@ async fn act(action: Action) -> Result<()> {
             let layout = layout(location)?;
             duplicate::refuse(&layout)?;
             Mark::Importing.refuse(&layout)?;
-            daemon::run(layout).await
+            daemon::run(layout, keelson_backup::automatic::keep).await
         }
     }
 }

@@ -6,7 +6,6 @@
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 
 pub mod api;
-pub mod backup;
 pub mod certs;
 pub mod cluster;
 pub mod daemon;
@@ -23,8 +22,10 @@ pub mod manifests;
 pub mod pki;
 pub mod plan;
 pub mod processes;
+pub mod requests;
 pub mod runtime;
 pub mod store;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
+pub mod volume_room;
 pub mod witness;

@@ -2,10 +2,8 @@
 //!
 //! Keys that are flags of `up` and `join` are added to their command lines ([`command_line`]), so both are validated by the same code.
 
-mod amend;
 mod command_line;
 mod show;
 
-pub use amend::drop_outdated_keys;
 pub use command_line::with_configured_flags;
 pub use show::show;

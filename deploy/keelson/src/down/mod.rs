@@ -15,12 +15,13 @@ use keelson_supervisor::daemon::{self, SHORT_GRACE, end_containers};
 use keelson_supervisor::files;
 use keelson_supervisor::machine::containers::remove_group;
 use keelson_supervisor::machine::mounts::{self, real};
+use keelson_supervisor::machine::slot;
 use keelson_supervisor::machine::{self, Mount, Table, network};
 use keelson_supervisor::plan::{self, containerd};
 use keelson_supervisor::processes::unit;
 
 use crate::doctor::disks;
-use crate::host::{person, slot};
+use crate::host::person;
 
 pub use removal::erase_keys;
 

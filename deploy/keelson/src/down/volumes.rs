@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::PersistentVolume;
+use keelson_cli::prompt;
 use keelson_cli::{Error, Result, output, say};
 use keelson_client::ListOptions;
 use keelson_copier::{RETIRED, SNAPSHOTS, STANDBYS};
@@ -12,7 +13,7 @@ use keelson_objects::storage::directories::NODE;
 use keelson_supervisor::cluster::{Cluster, Layout};
 use keelson_supervisor::{api, files};
 
-use crate::host::{prompt, sized};
+use crate::host::sized;
 
 /// The cluster may be down, and the claims' names are only a help.
 const TIMEOUT: Duration = Duration::from_secs(3);

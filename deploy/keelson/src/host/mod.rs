@@ -7,6 +7,4 @@ pub mod logs;
 pub mod offline_cache;
 pub mod permissions;
 pub mod person;
-pub mod prompt;
 pub mod sized;
-pub mod slot;

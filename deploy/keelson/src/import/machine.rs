@@ -8,6 +8,7 @@ use clap::{CommandFactory as _, Parser as _};
 use keelson_cli::{Error, Progress, Result, in_time, output, say};
 use keelson_client::{Patch, Resource};
 use keelson_supervisor::cluster::{Cluster, Layout, Mark, Network};
+use keelson_supervisor::machine::slot;
 use keelson_supervisor::{api, files, machine};
 use serde_json::Value;
 
@@ -17,7 +18,7 @@ use super::old::Old;
 use super::record::{self, Phase, Record};
 use super::report::{Report, some_of};
 use super::settings::Settings;
-use crate::host::{permissions, slot};
+use crate::host::permissions;
 use crate::{Action, Command, config, doctor, up};
 
 const API_TIMEOUT: Duration = Duration::from_secs(10);

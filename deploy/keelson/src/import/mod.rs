@@ -24,12 +24,12 @@ mod store;
 use std::path::PathBuf;
 
 use clap::Args;
+use keelson_cli::prompt;
 use keelson_cli::{Error, Result, say};
 use keelson_supervisor::cluster::Layout;
 use keelson_supervisor::files;
 use keelson_supervisor::join::line::Token;
 
-use crate::host::prompt;
 use record::{Phase, Record};
 use report::Report;
 

@@ -13,14 +13,14 @@ use keelson_config::ComponentFlags;
 use keelson_supervisor::cluster::{self, Cluster, Joined, Layout, Mark, Network, PerFamily, any_node_name, servers};
 use keelson_supervisor::join::line::Token;
 use keelson_supervisor::join::shared;
+use keelson_supervisor::machine::slot;
 use keelson_supervisor::pki::{self, Pair, Pairs};
 use keelson_supervisor::plan::{self, Facts};
 use keelson_supervisor::processes::supervisor;
 use keelson_supervisor::store::records;
 use keelson_supervisor::{daemon, duplicate, files, incarnation, keys, machine};
 
-use crate::host::slot;
-use crate::{config, store, up, upgrade};
+use crate::{store, up, upgrade};
 use admission::{Asked, Failure, Kind, ask};
 use returning::{Former, Return};
 
@@ -115,11 +115,11 @@ pub async fn join(layout: &Layout, options: Options) -> Result<()> {
         if cluster.is_server() {
             progress.step("Comparing the encryption of Secrets", encryption::check(layout, &cluster, &facts)).await?;
         }
-        if let Some(aside) = store::set_aside(layout)? {
+        if let Some(aside) = keelson_supervisor::store::set_aside(layout)? {
             say!("The store that this machine had is set aside in {}. Its volumes and images stay.", aside.display());
         }
     }
-    before.into_iter().try_for_each(|before| config::drop_outdated_keys(layout, before, &cluster))?;
+    before.into_iter().try_for_each(|before| keelson_config::drop_outdated_keys(layout, before, &cluster))?;
     cluster.save(layout)?;
     duplicate::note_hardware(layout);
     Mark::Removed.clear(layout)?;

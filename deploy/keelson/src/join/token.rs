@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 
 use clap::Subcommand;
 use jiff::{SignedDuration, Timestamp};
+use keelson_backup::trial;
 use keelson_cli::{Error, Result, output};
 use keelson_supervisor::cluster::{Cluster, Layout, Network};
 use keelson_supervisor::incarnation::superseded;
@@ -14,7 +15,6 @@ use keelson_supervisor::join::token::{Kept, Role, directory, kept};
 use keelson_supervisor::processes::supervisor;
 use keelson_supervisor::{files, keys, machine, plan};
 
-use crate::backup::trial;
 use crate::up;
 
 const MAX_TTL: SignedDuration = SignedDuration::from_hours(24 * 365);

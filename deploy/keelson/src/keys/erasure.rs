@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use keelson_backup::{local, report, workspace};
 use keelson_cli::Result;
-use keelson_supervisor::backup::{local, report, workspace};
 use keelson_supervisor::cluster::{Cluster, Layout};
 
 /// The other servers take theirs by themselves, as soon as they have the keys.

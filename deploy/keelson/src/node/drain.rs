@@ -8,11 +8,12 @@ use keelson_cli::{Error, Result, retry, say};
 use keelson_client::local_volumes::state_of;
 use keelson_client::{Client, DeleteOptions, ListOptions, Patch, Resource};
 use keelson_objects::surge;
+use keelson_supervisor::requests::volumes_on;
 use keelson_volume::moves::{FOR_DRAIN, ON_DRAIN, TO_STANDBY};
 use serde_json::{Value, json};
 
 use crate::volume::claims::UNFINISHED;
-use crate::volume::moves::{Moves, arriving, bound_claim, claims_of, volumes_on};
+use crate::volume::moves::{Moves, arriving, bound_claim, claims_of};
 use crate::volume::{snapshot, standbys};
 
 const PAUSE: Duration = Duration::from_millis(500);

@@ -12,11 +12,14 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use k8s_openapi::api::core::v1::Node;
+use keelson_backup::trial;
 use keelson_cli::{Error, Progress, Result, in_time, retry, say};
 use keelson_client::nodes::is_ready;
 use keelson_client::{Client, DeleteOptions, Patch};
 use keelson_formats::terminal::quoted;
 use keelson_supervisor::cluster::{self, Cluster, Layout, REMOVED};
+use keelson_supervisor::requests::is_open;
+use keelson_supervisor::requests::volumes_on;
 use keelson_supervisor::store::{Access, Report, is_witness};
 use keelson_supervisor::witness::registry;
 use keelson_supervisor::{api, machine};
@@ -24,9 +27,6 @@ use keelson_volume::retired::Kind;
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 
-use crate::backup::trial;
-use crate::volume::moves::volumes_on;
-use crate::volume::requests::is_open;
 use crate::volume::{retired, snapshot, standbys};
 use crate::{certs, store};
 use drain::Volumes;

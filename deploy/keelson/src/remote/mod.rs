@@ -6,6 +6,7 @@ mod trace;
 
 use std::time::Duration;
 
+use keelson_backup::trial;
 use keelson_cli::explain::why;
 use keelson_cli::{Error, Result, output};
 use keelson_supervisor::cluster::{Cluster, Layout};
@@ -13,7 +14,6 @@ use keelson_supervisor::store::records;
 use keelson_supervisor::{duplicate, hangs, runtime};
 use serde_json::Value;
 
-use crate::backup::trial;
 use crate::doctor::disks;
 use crate::host::integrity;
 use crate::status::damaged_store;

@@ -6,7 +6,6 @@ use keelson_supervisor::processes::Record;
 use keelson_supervisor::store::{Access, Report, records};
 use keelson_supervisor::{machine, plan};
 
-use crate::backup;
 use crate::host::{health, integrity};
 use crate::store::without_quorum;
 
@@ -99,7 +98,7 @@ async fn last_resort(layout: &Layout) -> String {
 }
 
 async fn advice(layout: &Layout) -> String {
-    match backup::newest_good(layout).await {
+    match keelson_backup::command::newest_good(layout).await {
         Ok(backup) => backup.advice(),
         Err(error) => format!("{error}; one from elsewhere is restored with `keelson restore --replace`"),
     }

@@ -5,11 +5,11 @@ mod findings;
 pub mod standing;
 
 use k8s_openapi::api::core::v1::Node;
+use keelson_backup::report;
 use keelson_cli::{Error, Format, Result, output};
 use keelson_client::nodes::is_ready;
 use keelson_process::version;
 use keelson_questions::findings::Finding;
-use keelson_supervisor::backup::report;
 use keelson_supervisor::cluster::{Cluster, Layout};
 use keelson_supervisor::daemon::conditions::{Condition, POD_TRAFFIC_BLOCKED, PROCESS_HUNG};
 use keelson_supervisor::daemon::pod_traffic;

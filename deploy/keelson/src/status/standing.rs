@@ -1,14 +1,13 @@
 //! Where a machine stands in its cluster: its incarnation, and whether it is a trial, superseded or a duplicate.
 
 use jiff::{SignedDuration, Timestamp};
+use keelson_backup::trial;
 use keelson_cli::Result;
 use keelson_supervisor::cluster::{Cluster, Layout, Mark};
 use keelson_supervisor::duplicate;
 use keelson_supervisor::incarnation::{self, Contacts, Signed, superseded};
 use keelson_supervisor::pki::Certificate;
 use serde::Serialize;
-
-use crate::backup::trial;
 
 /// A renewal that is overdue by more than this is a problem.
 const RENEWAL_GRACE: SignedDuration = SignedDuration::from_hours(1);

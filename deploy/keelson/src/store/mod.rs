@@ -5,7 +5,6 @@
 //! binary, which knows them.
 
 pub mod api_servers;
-mod aside;
 mod maintenance;
 mod members;
 mod own;
@@ -20,11 +19,10 @@ use keelson_supervisor::store::{self, Access, Endpoints};
 
 use snapshots::Snapshot;
 
-pub use aside::set_aside;
 pub use keelson_supervisor::store::membership::remove;
 pub use maintenance::{erase_history, move_leader};
 pub use own::{advice, present_advice, settle, without_quorum};
-pub use snapshots::{begin_incarnation, restore_alone, summary};
+pub use snapshots::begin_incarnation;
 
 #[derive(Subcommand)]
 pub enum Action {

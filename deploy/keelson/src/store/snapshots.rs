@@ -11,7 +11,7 @@ use keelson_supervisor::cluster::{Cluster, Layout, servers};
 use keelson_supervisor::files;
 use keelson_supervisor::incarnation::{self, Cause, Signed, number};
 use keelson_supervisor::processes::supervisor;
-use keelson_supervisor::store::{Access, download, raftstore, records, snapshot_status};
+use keelson_supervisor::store::{Access, Restore, download, hash_and_revision, records};
 use serde::{Deserialize, Serialize};
 
 #[derive(Subcommand)]
@@ -24,8 +24,9 @@ pub enum Snapshot {
     Restore(RestoreOptions),
 }
 
-fn run(arguments: &[String]) -> Result<()> {
-    output::show(&raftstore(arguments)?)
+fn run(options: &RestoreOptions, bump: u64) -> Result<()> {
+    let RestoreOptions { file, data_dir, name, initial_cluster, initial_cluster_token, .. } = options;
+    output::show(&Restore { file, data_dir, name, initial_cluster, initial_cluster_token }.run(bump)?)
 }
 
 pub async fn save(access: &Access, file: &Path) -> Result<()> {
@@ -38,44 +39,6 @@ pub async fn save(access: &Access, file: &Path) -> Result<()> {
     files::rename(&draft, file)?;
     say!("\nSaved {}. To use it: keelson store snapshot restore --help", file.display());
     Ok(())
-}
-
-/// The hash and the revision of a snapshot, which is checked.
-pub fn summary(file: &Path) -> Result<(String, u64)> {
-    let table = snapshot_status(file)?;
-    let mut rows = table.lines().skip_while(|row| !row.starts_with("HASH")).skip(1).map(str::split_whitespace);
-    let found = rows.next().and_then(|mut row| Some((row.next()?.to_owned(), row.next()?.parse().ok()?)));
-    found.ok_or_else(|| Error::new("raftstore does not say the snapshot's revision").quoting(&table))
-}
-
-/// Makes the only member of a new store, at a revision that is higher by `bump`.
-pub fn restore_alone(file: &Path, data_dir: &Path, name: &str, peer_url: &str, bump: u64) -> Result<()> {
-    let options = RestoreOptions {
-        file: file.to_owned(),
-        data_dir: data_dir.to_owned(),
-        name: name.to_owned(),
-        initial_cluster: format!("{name}={peer_url}"),
-        // Members that joined an earlier restore of the same file are strangers to this one.
-        initial_cluster_token: rand::random::<u64>().to_string(),
-        bump_revision: None,
-    };
-    raftstore(&restoring(&options, bump)).map(drop)
-}
-
-fn restoring(options: &RestoreOptions, bump: u64) -> Vec<String> {
-    let mut arguments = vec![
-        "snapshot".to_owned(),
-        "restore".to_owned(),
-        options.file.display().to_string(),
-        format!("--data-dir={}", options.data_dir.display()),
-        format!("--name={}", options.name),
-        format!("--initial-cluster={}", options.initial_cluster),
-        format!("--initial-cluster-token={}", options.initial_cluster_token),
-    ];
-    if bump > 0 {
-        arguments.extend([format!("--bump-revision={bump}"), "--mark-compacted".to_owned()]);
-    }
-    arguments
 }
 
 #[derive(Args)]
@@ -135,14 +98,14 @@ pub fn restore(layout: &Layout, options: &RestoreOptions) -> Result<()> {
     let own =
         Cluster::load(layout).ok().flatten().and_then(|it| Some((it.member_names().into_iter().find(is_target)?, it)));
     let Some((member, cluster)) = own else {
-        return run(&restoring(options, options.bump_revision.unwrap_or(number::GAP)));
+        return run(options, options.bump_revision.unwrap_or(number::GAP));
     };
     cluster.refuse_witness("restore the snapshot on a server, and let the witness join again")?;
     let _alone = files::lock(&layout.configuration())?;
     if supervisor::is_running(layout) {
         return Err(Error::new("the cluster runs").hint("stop it first: keelson down"));
     }
-    let (hash, revision) = summary(&options.file)?;
+    let (hash, revision) = hash_and_revision(&options.file)?;
     let source = format!("{hash} {} {}", options.initial_cluster, options.initial_cluster_token);
     let before = Pending::load(layout)?;
     let mut names = options.initial_cluster.split(',').filter_map(|member| member.split_once('='));
@@ -161,7 +124,7 @@ pub fn restore(layout: &Layout, options: &RestoreOptions) -> Result<()> {
     };
     let pending = Pending { source, incarnation, store_id: None };
     pending.save(layout)?;
-    if let Err(error) = run(&restoring(options, options.bump_revision.unwrap_or(incarnation - revision))) {
+    if let Err(error) = run(options, options.bump_revision.unwrap_or(incarnation - revision)) {
         before.map_or_else(|| files::remove(&file(layout)), |before| before.save(layout))?;
         return Err(error);
     }

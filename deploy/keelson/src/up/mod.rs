@@ -10,9 +10,10 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
+use keelson_backup::local;
+use keelson_backup::{restore, trial};
 use keelson_cli::{Error, Progress, Result, say};
 use keelson_config::node_metadata;
-use keelson_supervisor::backup::local;
 use keelson_supervisor::certs::renewal;
 use keelson_supervisor::cluster::{self, Cluster, Layout, Mark, Part, networking, servers};
 use keelson_supervisor::daemon::{pod_traffic, second_family};
@@ -22,7 +23,6 @@ use keelson_supervisor::plan::{self, Facts, containerd};
 use keelson_supervisor::processes::{Child, Record, supervisor};
 use keelson_supervisor::{api, duplicate, files, hangs, keys};
 
-use crate::backup::{self, trial};
 use crate::host::{integrity, permissions, person};
 use crate::status::{self, damaged_store};
 use crate::{doctor, down, store, upgrade, wireguard};
@@ -40,7 +40,7 @@ pub const WORKER_STEPS: u32 = 4;
 
 pub async fn up(layout: &Layout, options: Options) -> Result<()> {
     let binaries = binaries(options.binaries.as_deref())?;
-    backup::refuse_half_restored(layout)?;
+    restore::refuse_half_restored(layout)?;
     Mark::Importing.refuse(layout)?;
     if let Ok(Some(cluster)) = Cluster::load(layout)
         && !supervisor::is_running(layout)

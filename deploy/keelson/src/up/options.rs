@@ -3,17 +3,18 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use keelson_backup::trial;
 use keelson_cli::{Error, Result, say};
 use keelson_config::ComponentFlags;
 use keelson_objects::names;
 use keelson_supervisor::cluster::{self, Cluster, Layout, Mark, Network, networking, ranges};
+use keelson_supervisor::machine::slot;
 use keelson_supervisor::plan::Facts;
 use keelson_supervisor::processes::supervisor;
 use keelson_supervisor::store::records;
 use keelson_supervisor::{duplicate, machine};
 
-use crate::backup::trial;
-use crate::host::{integrity, permissions, slot};
+use crate::host::{integrity, permissions};
 use crate::store;
 
 #[derive(Args, Default)]

@@ -7,8 +7,8 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use keelson_backup::take;
 use keelson_cli::{Error, Result, say};
-use keelson_supervisor::backup::take;
 use keelson_supervisor::cluster::{COMPONENTS, Cluster, Layout, binary};
 use keelson_supervisor::kept::{
     BACKUP, FORMATS, RETURNED, UNDER_WAY, formats, last_good, only_by_restore, path_of, previous, programs,

@@ -5,10 +5,12 @@ use std::time::Duration;
 use clap::Args;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolume;
+use keelson_cli::prompt;
 use keelson_cli::{Error, Result, say};
 use keelson_client::local_volumes::{annotate, state_of};
 use keelson_client::{Client, ListOptions, Patch};
 use keelson_objects::storage::directories::NODE;
+use keelson_supervisor::requests::{POLL, retried};
 use keelson_volume::outdated::SURVEY;
 use keelson_volume::standby::{REPORT, REQUEST};
 use keelson_volume::{State, Volume, comparison};
@@ -17,8 +19,6 @@ use tokio::time::{Instant, sleep};
 
 use super::claims::{Bound, ClaimName};
 use super::moves::bound_claim;
-use super::requests::{POLL, retried};
-use crate::host::prompt;
 
 /// After the restore of a cluster, its workers take a moment to follow.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(20);

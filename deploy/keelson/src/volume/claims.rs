@@ -5,9 +5,9 @@ use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use keelson_cli::{Error, Result};
 use keelson_client::storage::{claim_of, volume_name};
 use keelson_client::{Client, ListOptions, ObjectKey, annotation};
+use keelson_supervisor::requests::retried;
 
 use super::moves::bound_claim;
-use super::requests::retried;
 
 /// The field selector for pods that have not ended.
 pub const UNFINISHED: &str = "status.phase!=Succeeded,status.phase!=Failed";

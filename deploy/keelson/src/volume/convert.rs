@@ -11,13 +11,13 @@ use keelson_formats::terminal::quoted;
 use keelson_objects::storage::kept::KEEP_DELETED;
 use keelson_objects::storage::sized::{self, Mode, OPERATION_FAILURE, Shape};
 use keelson_supervisor::cluster::Layout;
+use keelson_supervisor::requests::{TIMEOUT, as_admin, retried};
 use keelson_volume::Activity;
 use keelson_volume::image::{Action, OPERATION, Operation};
 use serde_json::json;
 
 use super::claims::{Bound, ClaimName};
-use super::requests::{TIMEOUT, as_admin, retried};
-use super::{operation, room};
+use super::operation;
 
 #[derive(Args)]
 pub struct Options {
@@ -76,7 +76,8 @@ async fn request(layout: &Layout, client: &Client, bound: &Bound, options: &Opti
             .hint("raise the claim's spec.resources.requests.storage first"));
     }
     let remedy = "remove the cause, or first take it elsewhere with `keelson volume move`";
-    room::require(client, node, name, Shape { mode: Mode::Filesystem, capacity }, remedy).await?;
+    keelson_supervisor::volume_room::require(client, node, name, Shape { mode: Mode::Filesystem, capacity }, remedy)
+        .await?;
     if bound.claim_annotation(OPERATION_FAILURE).is_some() {
         operation::annotate_claim(client, bound, json!({OPERATION_FAILURE: null})).await?;
     }

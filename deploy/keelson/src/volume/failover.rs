@@ -3,11 +3,13 @@
 use clap::Args;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod};
+use keelson_cli::prompt;
 use keelson_cli::{Error, Result, in_time, output, say};
 use keelson_client::local_volumes::{annotate, health, state_of};
 use keelson_client::{Client, DeleteOptions, ObjectKey, Patch};
 use keelson_objects::fencing::CONDITION;
 use keelson_supervisor::api;
+use keelson_supervisor::requests::{POLL, TIMEOUT, is_open, retried};
 use keelson_volume::failover::{Health, Obstacle, Situation};
 use keelson_volume::standby::{DAMAGED, FAILOVER, Failover, REQUEST, SET_ASIDE};
 use keelson_volume::{Summary, Volume, failover};
@@ -16,8 +18,6 @@ use tokio::time::Instant;
 
 use super::claims::{Bound, ClaimName, unfinished_pods};
 use super::moves::{bound_claim, claims_of};
-use super::requests::{POLL, TIMEOUT, is_open, retried};
-use crate::host::prompt;
 
 #[derive(Args)]
 pub struct Options {

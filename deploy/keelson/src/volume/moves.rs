@@ -8,16 +8,9 @@ use keelson_client::local_volumes::{annotate, node_of, state_of};
 use keelson_client::storage::claim_of;
 use keelson_client::{Client, ListOptions};
 use keelson_objects::storage::directories::NODE;
+use keelson_supervisor::requests::{TIMEOUT, retried, volumes_on};
 use keelson_volume::moves::{FAILURE, Failure, REQUEST, State};
 use serde_json::json;
-
-use super::requests::{TIMEOUT, retried};
-
-/// Returns the local volumes of a node.
-pub async fn volumes_on(client: &Client, node: &str) -> Result<Vec<PersistentVolume>> {
-    let (volumes, own) = (client.all::<PersistentVolume>(), ListOptions::labels(format!("{NODE}={node}")));
-    Ok(retried("list the volumes", async || volumes.list(&own).await).await?.items)
-}
 
 /// Describes each volume that is on its way to the node.
 pub async fn arriving(client: &Client, node: &str) -> Result<Vec<String>> {

@@ -5,13 +5,13 @@ use keelson_cli::{Error, Result, in_time, say};
 use keelson_client::local_volumes::{annotation_patch, state_of};
 use keelson_client::{Client, ObjectKey, Patch};
 use keelson_objects::storage::sized::ROLL_BACK_TO;
+use keelson_supervisor::requests::{POLL, TIMEOUT};
 use keelson_volume::image::Action;
 use keelson_volume::{Activity, Phase, State};
 use serde_json::Value;
 
 use super::claims::{Bound, is_scheduled, require_replaceable, unfinished_pods};
 use super::moves::claims_of;
-use super::requests::{POLL, TIMEOUT};
 
 /// Returns what the volume's present operation does.
 pub fn under_way(bound: &Bound) -> Option<Action> {

@@ -3,6 +3,8 @@
 use clap::Args;
 use k8s_openapi::api::core::v1::{Namespace, Node, PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::StorageClass;
+use keelson_backup::volumes::copier::Agent;
+use keelson_cli::prompt;
 use keelson_cli::{Error, Result, in_time, say, volumes};
 use keelson_client::local_volumes::{affinity, path_on};
 use keelson_client::nodes::is_ready;
@@ -13,14 +15,12 @@ use keelson_objects::storage::backups::RESTORING;
 use keelson_objects::storage::sized::{self, Mode};
 use keelson_objects::storage::{PROVISIONED_BY, directories, kept};
 use keelson_supervisor::api;
-use keelson_supervisor::backup::volumes::copier::Agent;
 use keelson_supervisor::cluster::Layout;
+use keelson_supervisor::requests::{TIMEOUT, as_admin, retried};
 use keelson_volume::retired::{Kind, Retired};
 use serde_json::{Value, json};
 
 use super::claims::parse_key;
-use super::requests::{TIMEOUT, as_admin, retried};
-use crate::host::prompt;
 
 /// The class of a claim that is recovered from a directory.
 const DIRECTORY_CLASS: &str = "standard";

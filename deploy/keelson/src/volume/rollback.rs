@@ -1,19 +1,19 @@
 //! `keelson volume rollback`.
 
 use clap::Args;
+use keelson_cli::prompt;
 use keelson_cli::{Error, Result, say, volumes};
 use keelson_client::Client;
 use keelson_client::local_volumes::state_of;
 use keelson_objects::storage::sized::{OPERATION_FAILURE, ROLL_BACK_TO};
 use keelson_supervisor::cluster::Layout;
+use keelson_supervisor::requests::as_admin;
 use keelson_volume::Activity;
 use keelson_volume::retired::Kind;
 use serde_json::json;
 
 use super::claims::{Bound, ClaimName};
-use super::requests::as_admin;
 use super::{operation, snapshot};
-use crate::host::prompt;
 
 #[derive(Args)]
 pub struct Options {

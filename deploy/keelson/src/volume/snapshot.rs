@@ -13,9 +13,9 @@ use keelson_client::storage::claim_behind;
 use keelson_client::{Client, DeleteOptions, ListOptions, ObjectKey};
 use keelson_objects::storage::directories::NODE;
 use keelson_objects::storage::snapshots::{MAX_TOGETHER, TOGETHER};
+use keelson_supervisor::requests::{POLL, TIMEOUT, retried};
 
 use super::claims::{Bound, parse_key};
-use super::requests::{POLL, TIMEOUT, retried};
 
 #[derive(Args)]
 pub struct Options {

@@ -4,11 +4,11 @@ use k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use keelson_cli::Result;
 use keelson_client::local_volumes::{health, state_of};
 use keelson_client::{Client, ListOptions};
+use keelson_supervisor::requests::{is_open, retried};
 use keelson_volume::failover::Health;
 use keelson_volume::standby::{Freshness, NODE};
 
 use super::moves::bound_claim;
-use super::requests::{is_open, retried};
 
 /// Names the standbys on a node that may be the last or the newest copy of their volume.
 pub async fn needed_on(client: &Client, node: &str) -> Result<Vec<String>> {

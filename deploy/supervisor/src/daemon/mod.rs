@@ -15,14 +15,13 @@ mod surveillance;
 mod trial_relay;
 mod watchdog;
 
-use futures::future::LocalBoxFuture;
+use futures::future::{BoxFuture, LocalBoxFuture};
 use keelson_cli::{Error, Result};
 use keelson_process::{liveness, next_poll, supervised, supervision};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
-use crate::backup::automatic;
 use crate::certs::renewal;
 use crate::cluster::{Cluster, Layout};
 use crate::join::listener;
@@ -38,15 +37,18 @@ pub use stopping::{SHORT_GRACE, check_no_container_is_left, end_containers, stop
 /// As in the systemd unit.
 const OPEN_FILES: u64 = 1 << 20;
 
+/// The loop that has backups taken. The binary passes it in, because the crate of backups builds on this one.
+pub type Backups = fn(&Layout) -> BoxFuture<'_, ()>;
+
 /// The supervisor's life: ends on SIGTERM or SIGINT after it has ended its processes.
 ///
 /// It is boxed so that it is compiled and optimized here, and not in the crate that awaits it.
 #[inline(never)]
-pub fn run(layout: Layout) -> LocalBoxFuture<'static, Result<()>> {
-    Box::pin(supervise(layout))
+pub fn run(layout: Layout, backups: Backups) -> LocalBoxFuture<'static, Result<()>> {
+    Box::pin(supervise(layout, backups))
 }
 
-async fn supervise(layout: Layout) -> Result<()> {
+async fn supervise(layout: Layout, backups: Backups) -> Result<()> {
     let facts = machine::facts();
     let Some(_lock) = supervisor::lock(&layout)? else {
         return Err(Error::new("a supervisor runs for this cluster already"));
@@ -77,7 +79,8 @@ async fn supervise(layout: Layout) -> Result<()> {
             return stop(&layout, &cluster, &facts).await;
         }
         if !cluster.is_trial {
-            running_chores.get_or_insert_with(|| keelson_process::spawn(chores(layout.clone(), cluster.clone())));
+            running_chores
+                .get_or_insert_with(|| keelson_process::spawn(chores(layout.clone(), cluster.clone(), backups)));
         }
         let has_pods = !cluster.is_trial && !cluster.is_witness;
         if has_pods && let Err(error) = machine::udev::hide_block_volumes(cluster.slot) {
@@ -157,7 +160,7 @@ async fn show_liveness(layout: Layout) {
 }
 
 /// What does not hang on the plan.
-async fn chores(layout: Layout, cluster: Cluster) {
+async fn chores(layout: Layout, cluster: Cluster, backups: Backups) {
     let own_log = || async {
         loop {
             next_poll(restarts::LOG_CHECK).await;
@@ -167,7 +170,7 @@ async fn chores(layout: Layout, cluster: Cluster) {
     let of_node = async {
         if !cluster.is_witness {
             tokio::join!(
-                supervised!("backups", automatic::keep(&layout)),
+                supervised!("backups", backups(&layout)),
                 supervised!("containerd-files", runtime::keep(&layout)),
                 supervised!("manifests", manifests::keep(&layout)),
             );

@@ -9,6 +9,7 @@ pub mod mounts;
 pub mod network;
 mod path;
 mod routes;
+pub mod slot;
 #[doc(hidden)]
 pub mod standard_paths;
 pub mod udev;

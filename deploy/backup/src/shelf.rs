@@ -1,0 +1,116 @@
+//! Where backups lie: a directory, or a prefix in a bucket.
+
+use std::ffi::OsString;
+use std::fmt::{self, Display, Formatter};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use keelson_cli::{Error, Result};
+use keelson_supervisor::files;
+use serde::{Deserialize, Serialize};
+
+use super::s3::{self, Bucket};
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Shelf {
+    Directory(PathBuf),
+    S3(Box<Bucket>),
+}
+
+impl Shelf {
+    pub fn new(location: &str, server: &s3::Server) -> Result<Self> {
+        match location.split_once("://") {
+            Some(("s3", rest)) => Bucket::new(rest, server).map(Box::new).map(Self::S3),
+            Some((scheme, _)) => {
+                Err(Error::new(format!("backups do not go to {scheme}://")).hint("name a path or s3://BUCKET/KEY"))
+            }
+            None => std::path::absolute(location)
+                .map(Self::Directory)
+                .map_err(|error| Error::file("use", Path::new(location), error)),
+        }
+    }
+
+    /// The shelf of one file, and its name there.
+    pub fn of_file<'a>(location: &'a str, server: &s3::Server) -> Result<(Self, &'a str)> {
+        match location.rfind('/').map_or((".", location), |slash| location.split_at(slash + 1)) {
+            (_, "" | "." | "..") => Err(Error::new(format!("{location} names no file"))),
+            (shelf, name) => Ok((Self::new(shelf, server)?, name)),
+        }
+    }
+
+    /// Of one file, as a command line names it.
+    pub fn location(&self, name: &str) -> String {
+        match self {
+            Self::Directory(directory) => directory.join(name).display().to_string(),
+            Self::S3(_) => format!("{self}{name}"),
+        }
+    }
+
+    /// Of the file system that a directory is on, or would be made on.
+    pub fn mount_point(&self) -> Option<PathBuf> {
+        let Self::Directory(directory) = self else { return None };
+        let existing = directory.ancestors().find_map(|above| above.canonicalize().ok())?;
+        let device = |path: &Path| path.metadata().ok().map(|found| found.dev());
+        existing.ancestors().take_while(|above| device(above) == device(&existing)).last().map(Path::to_owned)
+    }
+
+    /// Those that begin so, in their order.
+    pub async fn names(&self, beginning: &str) -> Result<Vec<String>> {
+        let mut names = match self {
+            Self::Directory(directory) => {
+                files::all_names(directory)?.into_iter().flat_map(OsString::into_string).collect()
+            }
+            Self::S3(bucket) => bucket.names(beginning).await?,
+        };
+        names.retain(|name| name.starts_with(beginning) && !keelson_files::is_draft(name));
+        names.sort();
+        Ok(names)
+    }
+
+    pub async fn put(&self, name: &str, file: &Path) -> Result<()> {
+        match self {
+            Self::Directory(directory) => files::copy(file, &directory.join(name), 0o600),
+            Self::S3(bucket) => bucket.put(name, file).await,
+        }
+    }
+
+    /// Where it can be read: in its place, or at `spare`.
+    pub async fn fetch(&self, name: &str, spare: PathBuf) -> Result<PathBuf> {
+        match self {
+            Self::Directory(directory) => Ok(directory.join(name)),
+            Self::S3(bucket) => bucket.get(name, &spare).await.map(|()| spare),
+        }
+    }
+
+    pub async fn remove(&self, name: &str) -> Result<()> {
+        match self {
+            Self::Directory(directory) => files::remove(&directory.join(name)),
+            Self::S3(bucket) => bucket.remove(name).await,
+        }
+    }
+}
+
+impl Display for Shelf {
+    fn fmt(&self, formatter: &mut Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Directory(directory) => directory.display().fmt(formatter),
+            Self::S3(bucket) => write!(formatter, "s3://{}/{}", bucket.name, bucket.prefix),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_directory_that_cannot_be_read_is_not_empty() -> Result<()> {
+        let root = tempfile::tempdir().expect("a directory");
+        let shelf = Shelf::Directory(root.path().join("shelf"));
+        assert!(shelf.names("").await?.is_empty());
+        std::os::unix::fs::symlink("shelf", root.path().join("shelf")).expect("a link to itself");
+        assert!(shelf.names("").await.is_err());
+        Ok(())
+    }
+}
