@@ -18,6 +18,7 @@ use keelson_files::damage::{Failure, examine};
 use keelson_supervisor::files::{retried, seal};
 use serde::{Deserialize, Serialize};
 
+use super::passphrase::Passphrases;
 use super::workspace::temporary;
 
 pub const SNAPSHOT: &str = "store.db";
@@ -90,31 +91,96 @@ pub fn may_begin_with(bytes: &[u8]) -> bool {
     bytes.starts_with(seal::MAGIC) || bytes.starts_with(&GZIP_MAGIC)
 }
 
+/// Why a backup does not open.
+#[derive(Debug)]
+pub enum Unopened<E = Error> {
+    /// Its file is missing or damaged.
+    Bad(E),
+    /// No passphrase opens it. Damage at its beginning looks the same.
+    Locked(E),
+    /// The cause says nothing about the backup.
+    Unknown(E),
+}
+
+impl<E> Unopened<E> {
+    pub fn into_error(self) -> E {
+        let (Self::Bad(error) | Self::Locked(error) | Self::Unknown(error)) = self;
+        error
+    }
+
+    pub fn map<T>(self, convert: impl FnOnce(E) -> T) -> Unopened<T> {
+        match self {
+            Self::Bad(error) => Unopened::Bad(convert(error)),
+            Self::Locked(error) => Unopened::Locked(convert(error)),
+            Self::Unknown(error) => Unopened::Unknown(convert(error)),
+        }
+    }
+}
+
+impl From<io::Error> for Unopened<io::Error> {
+    fn from(error: io::Error) -> Self {
+        if error.kind() == io::ErrorKind::NotFound { Self::Bad(error) } else { Self::Unknown(error) }
+    }
+}
+
+/// Decrypts `file` into `plain` with the first passphrase that fits.
+fn unseal(file: &Path, plain: &Path, passphrases: &Passphrases) -> Result<(), Unopened<io::Error>> {
+    let mut failure = io::Error::other("it is encrypted: give --passphrase-file");
+    // Earlier releases took a byte-order mark in the file for a part of the passphrase.
+    for passphrase in passphrases.candidates().flat_map(|it| [it.clone(), format!("\u{feff}{it}")]) {
+        let mut has_begun = false;
+        let opened = retried(|| {
+            let mut draft = InspectWriter { inner: temporary(plain)?, has_written: &mut has_begun };
+            seal::open(File::open(file)?, &mut draft, &passphrase).and_then(|()| draft.inner.commit())
+        });
+        match opened {
+            Ok(()) => return Ok(()),
+            Err(error) if error.kind() != io::ErrorKind::Other => return Err(error.into()),
+            Err(_) if has_begun => {
+                return Err(Unopened::Bad(io::Error::other("it is damaged (a part does not decrypt)")));
+            }
+            Err(error) => failure = error,
+        }
+    }
+    Err(Unopened::Locked(failure))
+}
+
+/// Notes whether anything was written, which shows that the passphrase is right.
+struct InspectWriter<'a, W> {
+    inner: W,
+    has_written: &'a mut bool,
+}
+
+impl<W: Write> Write for InspectWriter<'_, W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        *self.has_written = true;
+        self.inner.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.inner.flush()
+    }
+}
+
 /// Makes `directory` the root of the backup's configuration, with [`SNAPSHOT`] in it.
-pub fn unpack(file: &Path, directory: &Path, passphrase: Option<&str>) -> io::Result<()> {
+pub fn unpack(file: &Path, directory: &Path, passphrases: &Passphrases) -> Result<(), Unopened<io::Error>> {
     let beginning = retried(|| {
         let mut beginning = Vec::new();
         File::open(file)?.take(seal::MAGIC.len() as u64).read_to_end(&mut beginning).map(|_| beginning)
     })?;
     let opened = directory.join("opened");
-    let plain = match (beginning == seal::MAGIC, passphrase) {
-        (true, Some(passphrase)) => {
-            let open = |passphrase: &str| {
-                retried(|| {
-                    let mut draft = temporary(&opened)?;
-                    seal::open(File::open(file)?, &mut draft, passphrase).and_then(|()| draft.commit())
-                })
-            };
-            // Earlier releases took a byte-order mark in the file for a part of the passphrase.
-            open(passphrase).or_else(|error| open(&format!("\u{feff}{passphrase}")).map_err(|_| error))?;
-            opened.as_path()
-        }
-        _ if beginning.is_empty() => return Err(io::Error::other("it is damaged (it is empty)")),
-        (true, None) => return Err(io::Error::other("it is encrypted: give --passphrase-file")),
+    let plain = if beginning == seal::MAGIC {
+        unseal(file, &opened, passphrases)?;
+        opened.as_path()
+    } else if beginning.is_empty() {
+        return Err(Unopened::Bad(io::Error::other("it is damaged (it is empty)")));
+    } else if !beginning.starts_with(&GZIP_MAGIC) {
+        return Err(Unopened::Bad(io::Error::other("it was not made by `keelson backup`")));
+    } else if passphrases.is_demanded {
         // Who could replace an encrypted backup by one of their own would otherwise go unnoticed.
-        (false, Some(_)) => return Err(io::Error::other("it is not encrypted, though a passphrase is given")),
-        (false, None) if beginning.starts_with(&GZIP_MAGIC) => file,
-        (false, None) => return Err(io::Error::other("it was not made by `keelson backup`")),
+        return Err(Unopened::Unknown(io::Error::other("it is not encrypted, though a passphrase is given")));
+    } else {
+        file
     };
     let extract = || {
         let mut archive = tar::Archive::new(GzDecoder::new(File::open(plain)?));
@@ -123,9 +189,9 @@ pub fn unpack(file: &Path, directory: &Path, passphrase: Option<&str>) -> io::Re
     };
     // The errors of `tar` do not tell the archive's faults from those of a disk.
     extract().or_else(|_| match check(plain) {
-        Ok(()) => extract(),
-        Err(Failure::Damaged(error)) => Err(io::Error::other(format!("it is damaged ({error})"))),
-        Err(Failure::Inconclusive(error)) => Err(error),
+        Ok(()) => extract().map_err(Unopened::Unknown),
+        Err(Failure::Damaged(error)) => Err(Unopened::Bad(io::Error::other(format!("it is damaged ({error})")))),
+        Err(Failure::Inconclusive(error)) => Err(Unopened::Unknown(error)),
     })
 }
 
@@ -187,8 +253,9 @@ mod tests {
                 .into_inner()?
                 .finish()?;
             seal::seal(plain.as_slice(), File::create(file("backup"))?, sealed_with, 1)?;
-            unpack(&file("backup"), directory.path(), passphrase.lines().next())?;
-            assert!(unpack(&file("backup"), directory.path(), Some("other")).is_err());
+            unpack(&file("backup"), directory.path(), &Passphrases::exactly(passphrase.lines().next()))
+                .map_err(Unopened::into_error)?;
+            assert!(unpack(&file("backup"), directory.path(), &Passphrases::exactly(Some("other"))).is_err());
         }
         Ok(())
     }
@@ -231,7 +298,7 @@ mod tests {
             }
             std::fs::write(file("damaged"), damaged)?;
             let unpacked = tempfile::tempdir()?;
-            let opens = unpack(&file("damaged"), unpacked.path(), None).is_ok();
+            let opens = unpack(&file("damaged"), unpacked.path(), &Passphrases::default()).is_ok();
             assert_eq!(matches!(check(&file("damaged")), Err(Failure::Damaged(_))), !opens, "{round}");
             assert!(!opens || std::fs::read(unpacked.path().join(SNAPSHOT))? == snapshot, "{round}");
             Index::peek(&file("damaged"));

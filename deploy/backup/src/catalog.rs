@@ -9,7 +9,9 @@ use keelson_supervisor::cluster::Layout;
 use keelson_supervisor::{files, incarnation};
 
 use super::archive::Index;
+use super::passphrase::Passphrases;
 use super::retention::{Backup, Name, Summary};
+use super::schedule::Schedule;
 use super::shelf::Shelf;
 use super::volumes::Contents;
 use super::{verify, workspace};
@@ -17,12 +19,9 @@ use super::{verify, workspace};
 pub struct Catalog<'a> {
     layout: &'a Layout,
     shelf: &'a Shelf,
+    file: PathBuf,
     /// The summaries by location, with `None` for a backup that could not be opened.
     known: BTreeMap<String, Option<Summary>>,
-}
-
-fn file(layout: &Layout) -> PathBuf {
-    workspace::state(layout).join("catalog.json")
 }
 
 /// Reads the summary of an unpacked backup of any release.
@@ -33,12 +32,13 @@ pub fn summary_of(directory: &Path) -> Result<Summary> {
 }
 
 impl<'a> Catalog<'a> {
-    pub fn load(layout: &'a Layout, shelf: &'a Shelf) -> Catalog<'a> {
-        Catalog { layout, shelf, known: files::json(&file(layout)).unwrap_or_default() }
+    pub fn load(layout: &'a Layout, schedule: &'a Schedule) -> Catalog<'a> {
+        let file = workspace::state(layout).join(format!("catalog-{}.json", schedule.name));
+        Catalog { layout, shelf: &schedule.shelf, known: files::json(&file).unwrap_or_default(), file }
     }
 
     /// Opens those of these backups that are new, and forgets all others. One of those that have failed is tried again.
-    pub async fn refresh(&mut self, names: &[String], passphrase: Option<&str>) {
+    pub async fn refresh(&mut self, names: &[String], passphrases: &Passphrases) {
         let mut earlier = std::mem::take(&mut self.known);
         let failed = earlier.iter().filter(|(_, summary)| summary.is_none()).map(|(location, _)| location.clone());
         if let Some(location) = rand::seq::IteratorRandom::choose(failed, &mut rand::rng()) {
@@ -49,7 +49,7 @@ impl<'a> Catalog<'a> {
             let summary = match earlier.remove(&location) {
                 Some(summary) => summary,
                 None => {
-                    let opened = verify::open(self.layout, self.shelf, name, passphrase).await;
+                    let opened = verify::open(self.layout, self.shelf, name, passphrases).await;
                     opened.and_then(|workspace| summary_of(&workspace.path())).ok()
                 }
             };
@@ -60,9 +60,7 @@ impl<'a> Catalog<'a> {
     /// Adds a backup that was just stored, and saves the cache.
     pub fn add(&mut self, name: &str, summary: Summary) {
         self.known.insert(self.shelf.location(name), Some(summary));
-        if let Err(error) =
-            files::write(&file(self.layout), serde_json::json!(self.known).to_string().as_bytes(), 0o600)
-        {
+        if let Err(error) = files::write(&self.file, serde_json::json!(self.known).to_string().as_bytes(), 0o600) {
             output::warn(format_args!("Warning: the next backup has to open all earlier ones again: {error}"));
         }
     }

@@ -17,8 +17,8 @@ use keelson_supervisor::pki::Pairs;
 use super::archive::{ELSEWHERE, Entry, Missing};
 use super::references::{self, Kind, Reference};
 
-/// In the configuration directory. A token may be revoked since, and a member's record is of the store that was. With the schedule,
-/// a restore for a trial would delete the real cluster's backups, and with an import's record it could move the real volumes.
+/// In the configuration directory. A token may be revoked since, and a member's record is of the store that was. The schedule is in
+/// the store. With an import's record, a restore for a trial could move the real volumes.
 const LEFT_OUT: [&str; 5] = ["tokens", "members", "backups.json", "import.json", LOST_AND_FOUND];
 const MAX_ENTRIES: usize = 10_000;
 const MAX_BYTES: u64 = 256 << 20;

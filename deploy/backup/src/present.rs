@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use keelson_cli::{Error, Result, in_time};
+use keelson_images::catalog;
 use keelson_objects::meta;
 use keelson_supervisor::cluster::Layout;
 use keelson_supervisor::store::{Access, each_pair};
@@ -16,6 +17,8 @@ use sha2::{Digest, Sha256};
 use tonic::transport::Channel;
 
 use super::contents::Contents;
+use super::schedule::record;
+use super::snapshot::VOLUMES;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 const LEASES: &[u8] = b"/registry/leases/";
@@ -65,6 +68,22 @@ impl Present {
         Ok(Present { channel, store: header.cluster_id, revision: header.revision, may_be_stale: serializable, bytes })
     }
 
+    /// Returns true if the store has a PersistentVolume or the list of pushed images. It needs no API server.
+    pub async fn has_volumes_or_images(&self) -> Result<bool> {
+        let images = format!("/registry/configmaps/{}/{}", catalog::NAMESPACE, catalog::NAME);
+        for (key, range_end) in [(VOLUMES.to_owned(), prefix_end(VOLUMES.as_bytes())), (images, Default::default())] {
+            let serializable = self.may_be_stale;
+            let request =
+                RangeRequest { key: key.into(), range_end, count_only: true, serializable, ..Default::default() };
+            let counted =
+                in_time("read the store", TIMEOUT, KvClient::new(self.channel.clone()).range(request)).await?;
+            if counted.into_inner().count > 0 {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     /// Of the store and these files. Two are equal if only heartbeats and Events lie between them.
     pub async fn fingerprint(&self, contents: &Contents) -> Result<String> {
         let mut hash = Sha256::new();
@@ -93,6 +112,8 @@ impl Present {
 /// None for what expires by itself, as Events do.
 fn revision_that_counts(pair: &KeyValue) -> Option<i64> {
     let beats = pair.key.starts_with(LEASES) || pair.key.starts_with(NODES.as_bytes());
+    // The schedules' record and their lock change with each scheduled backup.
+    let beats = beats || pair.key.starts_with(record::KEY.as_bytes());
     (pair.lease == 0 && pair.key != AUTHOR).then_some(if beats { pair.create_revision } else { pair.mod_revision })
 }
 

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::s3::{self, Bucket};
 
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Shelf {
     Directory(PathBuf),
@@ -19,9 +19,14 @@ pub enum Shelf {
 }
 
 impl Shelf {
-    pub fn new(location: &str, server: &s3::Server) -> Result<Self> {
+    /// What `server` does not say of a bucket is taken from the `earlier` shelf.
+    pub fn new(location: &str, server: &s3::Server, earlier: Option<&Shelf>) -> Result<Self> {
+        let earlier = match earlier {
+            Some(Self::S3(bucket)) => Some(&**bucket),
+            _ => None,
+        };
         match location.split_once("://") {
-            Some(("s3", rest)) => Bucket::new(rest, server).map(Box::new).map(Self::S3),
+            Some(("s3", rest)) => Bucket::new(rest, server, earlier).map(Box::new).map(Self::S3),
             Some((scheme, _)) => {
                 Err(Error::new(format!("backups do not go to {scheme}://")).hint("name a path or s3://BUCKET/KEY"))
             }
@@ -31,15 +36,15 @@ impl Shelf {
         }
     }
 
-    /// The shelf of one file, and its name there.
-    pub fn of_file<'a>(location: &'a str, server: &s3::Server) -> Result<(Self, &'a str)> {
-        match location.rfind('/').map_or((".", location), |slash| location.split_at(slash + 1)) {
-            (_, "" | "." | "..") => Err(Error::new(format!("{location} names no file"))),
-            (shelf, name) => Ok((Self::new(shelf, server)?, name)),
+    /// Returns true if a command line means this shelf by `location`.
+    pub fn is_at(&self, location: &str) -> bool {
+        match self {
+            Self::Directory(directory) => std::path::absolute(location).is_ok_and(|named| named == *directory),
+            Self::S3(_) => Path::new(location) == Path::new(&self.to_string()),
         }
     }
 
-    /// Of one file, as a command line names it.
+    /// Returns the path or the S3 URL of a backup.
     pub fn location(&self, name: &str) -> String {
         match self {
             Self::Directory(directory) => directory.join(name).display().to_string(),

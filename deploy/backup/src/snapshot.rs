@@ -16,6 +16,7 @@ use prost::Message;
 const HEAD_BYTES: u64 = 12;
 const SUM_BYTES: u64 = 32;
 const MAX_RECORD_BYTES: usize = 16 << 20;
+pub const VOLUMES: &str = "/registry/persistentvolumes/";
 /// Stands for Secrets that are not encrypted.
 const PLAIN: &str = "plain";
 
@@ -26,6 +27,8 @@ pub struct Summary {
     pub encryption_keys: BTreeSet<String>,
     /// Of the Secrets, and of whatever else is encrypted: the last revision.
     newest: HashMap<Bytes, i64>,
+    /// The last revision of each PersistentVolume, and whether it exists at that.
+    volumes: HashMap<Bytes, (i64, bool)>,
 }
 
 fn is_secret(pair: &KeyValue) -> bool {
@@ -40,6 +43,10 @@ pub fn summary(file: &Path) -> Result<Summary> {
             let newest = summary.newest.entry(Bytes::copy_from_slice(&pair.key)).or_default();
             *newest = pair.mod_revision.max(*newest);
         }
+        if pair.key.starts_with(VOLUMES.as_bytes()) {
+            let newest = summary.volumes.entry(Bytes::copy_from_slice(&pair.key)).or_default();
+            *newest = (pair.mod_revision, pair.version != 0).max(*newest);
+        }
         if is_secret(&pair) && pair.version != 0 {
             summary.encryption_keys.insert(if prefix.is_empty() { PLAIN.to_owned() } else { prefix });
         }
@@ -49,6 +56,10 @@ pub fn summary(file: &Path) -> Result<Summary> {
 }
 
 impl Summary {
+    pub fn has_volumes(&self) -> bool {
+        self.volumes.values().any(|(_, exists)| *exists)
+    }
+
     /// Hands over the present values that an API server would have to decrypt.
     pub fn each_secret(&self, file: &Path, mut each: impl FnMut(KeyValue) -> io::Result<()>) -> Result<()> {
         // Version 0 marks a deletion.

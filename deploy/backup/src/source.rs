@@ -9,16 +9,19 @@ use jiff::{Timestamp, Zoned};
 use keelson_cli::history::when;
 use keelson_cli::{Error, Result, say};
 use keelson_supervisor::cluster::Layout;
-use keelson_supervisor::files;
 
+use crate::passphrase::Passphrases;
 use crate::retention::{Extent, Name, PREFIX};
+use crate::schedule::Schedule;
+use crate::schedule::record::View;
 use crate::workspace::Workspace;
 use crate::{Shelf, catalog, s3, verify};
 
 #[derive(Args)]
 pub struct Access {
-    /// The backup is encrypted with the first line of this file; /dev/stdin reads it from a pipe
-    #[arg(long, value_name = "FILE", requires = "target")]
+    /// The backup is encrypted with the first line of this file; /dev/stdin reads it from a pipe [default: the variable
+    /// KEELSON_PASSPHRASE_FILE, the schedule's passphrase, or a prompt]
+    #[arg(long, value_name = "FILE", global = true)]
     pub passphrase_file: Option<PathBuf>,
 
     #[command(flatten)]
@@ -26,11 +29,30 @@ pub struct Access {
 }
 
 impl Access {
-    pub fn passphrase(&self) -> Result<Option<String>> {
-        let Some(file) = &self.passphrase_file else { return Ok(None) };
-        match files::text(file)?.lines().next() {
-            Some(line) if !line.is_empty() => Ok(Some(line.to_owned())),
-            _ => Err(Error::new(format!("{} has no passphrase in its first line", file.display()))),
+    /// Returns true if a flag is given. Variables do not count.
+    pub fn names_any(&self) -> bool {
+        self.passphrase_file.is_some() || self.s3.names_a_file()
+    }
+
+    pub fn passphrases(&self, schedules: &[Schedule]) -> Result<Passphrases> {
+        Passphrases::of_command(
+            self.passphrase_file.as_deref(),
+            schedules.iter().filter_map(|it| it.passphrase.clone()),
+        )
+    }
+
+    /// Returns the shelf at a location. A schedule lends its endpoint and its keys for its own bucket.
+    pub fn shelf(&self, location: &str, schedules: &[Schedule]) -> Result<Shelf> {
+        let is_same_bucket =
+            |shelf: &&Shelf| matches!(shelf, Shelf::S3(it) if location.split('/').nth(2) == Some(&it.name));
+        Shelf::new(location, &self.s3, schedules.iter().map(|schedule| &schedule.shelf).find(is_same_bucket))
+    }
+
+    /// Returns the shelf of one file, and the file's name there.
+    pub fn shelf_of_file<'a>(&self, location: &'a str, schedules: &[Schedule]) -> Result<(Shelf, &'a str)> {
+        match location.rfind('/').map_or((".", location), |slash| location.split_at(slash + 1)) {
+            (_, "" | "." | "..") => Err(Error::new(format!("{location} names no file"))),
+            (shelf, name) => Ok((self.shelf(shelf, schedules)?, name)),
         }
     }
 }
@@ -38,18 +60,20 @@ impl Access {
 pub struct Source {
     pub shelf: Shelf,
     pub name: String,
-    pub passphrase: Option<String>,
+    pub passphrases: Passphrases,
 }
 
 impl Source {
-    pub fn of_file(location: &str, access: &Access) -> Result<Source> {
-        let (shelf, name) = Shelf::of_file(location, &access.s3)?;
-        Ok(Source { shelf, name: name.to_owned(), passphrase: access.passphrase()? })
+    pub fn of_file(layout: &Layout, location: &str, access: &Access) -> Result<Source> {
+        let schedules = View::cached(layout).record.schedules;
+        let (shelf, name) = access.shelf_of_file(location, &schedules)?;
+        Ok(Source { shelf, name: name.to_owned(), passphrases: access.passphrases(&schedules)? })
     }
 
     /// Finds the last of the scheduled backups in `location` until this time.
     pub async fn at(layout: &Layout, location: &str, access: &Access, at: &str) -> Result<Source> {
-        let (shelf, until) = (Shelf::new(location, &access.s3)?, moment(at, &Zoned::now())?);
+        let schedules = View::cached(layout).record.schedules;
+        let (shelf, until) = (access.shelf(location, &schedules)?, moment(at, &Zoned::now())?);
         let named = shelf.names(PREFIX).await?.into_iter().filter_map(|name| Some((Name::parse(&name)?, name)));
         let mut backups = in_order(named.collect());
         backups.retain(|(parsed, _)| at == "now" || parsed.time <= until);
@@ -57,9 +81,9 @@ impl Source {
             Error::new(format!("{shelf} has no scheduled backup from before {until:.0}"))
                 .hint("name a later time, or one file without --at")
         })?;
-        let passphrase = access.passphrase()?;
+        let passphrases = access.passphrases(&schedules)?;
         let cluster_of = async |name: &str| {
-            let opened = verify::open(layout, &shelf, name, passphrase.as_deref()).await.ok()?;
+            let opened = verify::open(layout, &shelf, name, &passphrases).await.ok()?;
             Some(catalog::summary_of(&opened.path()).ok()?.cluster)
         };
         // After a disaster, the newest one may be of an empty cluster with the same schedule.
@@ -75,7 +99,7 @@ impl Source {
         if let Some((_, whole)) = whole.filter(|(_, whole)| *whole != name) {
             say!("The last one before it with all volumes is {}.", shelf.location(whole));
         }
-        Ok(Source { shelf, name, passphrase })
+        Ok(Source { shelf, name, passphrases })
     }
 
     pub fn location(&self) -> String {
@@ -83,7 +107,7 @@ impl Source {
     }
 
     pub async fn open(&self, layout: &Layout) -> Result<Workspace> {
-        verify::open(layout, &self.shelf, &self.name, self.passphrase.as_deref()).await
+        verify::open(layout, &self.shelf, &self.name, &self.passphrases).await
     }
 }
 

@@ -12,8 +12,9 @@ use keelson_supervisor::store::{self, Access};
 use sha2::{Digest, Sha256};
 
 use super::archive::{self, Entry, Index, Missing};
+use super::passphrase::Passphrases;
 use super::present::Present;
-use super::volumes::Contents;
+use super::volumes::{self, Contents};
 use super::workspace::{Workspace, temporary};
 use super::{contents, snapshot, verify};
 
@@ -75,7 +76,8 @@ pub async fn take_in(
     }
     let file = if passphrase.is_some() { sealed } else { plain };
     files::directory(&opened, 0o700)?;
-    archive::unpack(&file, &opened, passphrase).map_err(|error| Error::file("open the new backup", &file, error))?;
+    archive::unpack(&file, &opened, &Passphrases::exactly(passphrase))
+        .map_err(|error| Error::file("open the new backup", &file, error.into_error()))?;
     let flaw = verify::unpacked(&Layout::new(&opened)).err();
     files::remove(&opened)?;
     Ok(Taken { file, index, flaw, _workspace: workspace })
@@ -122,6 +124,11 @@ async fn save(
             credentials: before,
             fingerprint,
         };
+        if let Some(secret) = volumes.and_then(|volumes| volumes.secret.clone()) {
+            let path = volumes::secret_file(&Layout::new(""));
+            contents.entries.retain(|entry| entry.path != path);
+            contents.entries.push(Entry { path, mode: 0o600, content: Some(secret.into()) });
+        }
         let listed = volumes.map(|volumes| serde_json::to_vec(volumes).expect("objects are always JSON"));
         contents.entries.extend(listed.map(|json| Entry {
             path: Contents::FILE.into(),

@@ -17,7 +17,8 @@ use keelson_wire::mvccpb::KeyValue;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::archive::{self, Index, Missing};
+use super::archive::{self, Index, Missing, Unopened};
+use super::passphrase::Passphrases;
 use super::shelf::Shelf;
 use super::snapshot::{self, Summary};
 use super::workspace::Workspace;
@@ -32,6 +33,8 @@ pub struct Verified {
     pub time: Timestamp,
     pub revision: i64,
     pub may_be_stale: bool,
+    /// Its store has PersistentVolumes.
+    pub has_volumes: bool,
     /// What was checked, and what is missing.
     pub lines: Vec<String>,
 }
@@ -48,18 +51,31 @@ struct Decryption {
     objects: Vec<String>,
 }
 
-pub async fn stored(layout: &Layout, shelf: &Shelf, name: &str, passphrase: Option<&str>) -> Result<Verified> {
-    let workspace = open(layout, shelf, name, passphrase).await?;
+pub async fn stored(layout: &Layout, shelf: &Shelf, name: &str, passphrases: &Passphrases) -> Result<Verified> {
+    let workspace = open(layout, shelf, name, passphrases).await?;
     unpacked(&Layout::new(workspace.path()))
 }
 
-pub async fn open(layout: &Layout, shelf: &Shelf, name: &str, passphrase: Option<&str>) -> Result<Workspace> {
-    let download = Workspace::anywhere(layout, 0)?;
-    let file = shelf.fetch(name, download.path().join("fetched")).await?;
-    let workspace =
-        Workspace::anywhere(layout, file.metadata().map_or(0, |file| file.len().saturating_mul(EXPANSION)))?;
-    let unpack = archive::unpack(&file, &workspace.path(), passphrase);
-    unpack.map_err(|error| Error::file("open", Path::new(&shelf.location(name)), error))?;
+pub async fn open(layout: &Layout, shelf: &Shelf, name: &str, passphrases: &Passphrases) -> Result<Workspace> {
+    try_to_open(layout, shelf, name, passphrases).await.map_err(Unopened::into_error)
+}
+
+/// Like [`open`], with an error that tells whether the backup is at fault.
+pub async fn try_to_open(
+    layout: &Layout,
+    shelf: &Shelf,
+    name: &str,
+    passphrases: &Passphrases,
+) -> Result<Workspace, Unopened> {
+    let download = Workspace::anywhere(layout, 0).map_err(Unopened::Unknown)?;
+    let file = match shelf.fetch(name, download.path().join("fetched")).await {
+        Err(error) if shelf.names(name).await.is_ok_and(|names| names.is_empty()) => return Err(Unopened::Bad(error)),
+        fetched => fetched.map_err(Unopened::Unknown)?,
+    };
+    let bytes = file.metadata().map_or(0, |file| file.len().saturating_mul(EXPANSION));
+    let workspace = Workspace::anywhere(layout, bytes).map_err(Unopened::Unknown)?;
+    let with_location = |error| Error::file("open", Path::new(&shelf.location(name)), error);
+    archive::unpack(&file, &workspace.path(), passphrases).map_err(|error| error.map(with_location))?;
     Ok(workspace)
 }
 
@@ -96,7 +112,7 @@ pub fn unpacked(backup: &Layout) -> Result<Verified> {
     });
     lines.extend(missing(&cluster, index.as_ref()).iter().map(|it| format!("Missing:   {} ({})", it.path, it.reason)));
     let may_be_stale = index.is_some_and(|index| index.may_be_stale);
-    Ok(Verified { time, revision: summary.revision, may_be_stale, lines })
+    Ok(Verified { time, revision: summary.revision, may_be_stale, has_volumes: summary.has_volumes(), lines })
 }
 
 /// A restore takes nothing else, and a link would lead the checks out of the backup.

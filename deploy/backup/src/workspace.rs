@@ -29,6 +29,19 @@ pub fn lock(layout: &Layout) -> Result<Flock<File>> {
     files::lock(&state(layout))
 }
 
+fn restoring(layout: &Layout) -> PathBuf {
+    state(layout).join("restoring")
+}
+
+/// Holds scheduled backups back until the result is dropped, so that none is taken of a restored cluster without its volumes.
+pub fn hold_for_restore(layout: &Layout) -> Result<Flock<File>> {
+    files::lock(&restoring(layout))
+}
+
+pub fn is_restoring(layout: &Layout) -> bool {
+    restoring(layout).exists() && try_lock(&restoring(layout)).is_none()
+}
+
 fn parent(layout: &Layout) -> PathBuf {
     state(layout).join("work")
 }

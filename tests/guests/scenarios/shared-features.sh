@@ -34,7 +34,7 @@ in_pod both '(while [ ! -e /tmp/stop ]; do date >>/data/noise; sync /data/noise;
 eventually in_pod both 'test -s /data/noise'
 on server keelson volume snapshot default/shared --name=before
 prints '*directory*with a pause*shared*of one instant*' \
-    on server sh -ec 'echo a long passphrase >/srv/phrase; keelson backup /srv/backup --volumes --passphrase-file /srv/phrase'
+    on server sh -ec 'echo a long passphrase >/srv/phrase; keelson backup /srv/backup --passphrase-file /srv/phrase'
 in_pod both 'touch /tmp/stop'
 await_progress blue
 check_lines blue

@@ -73,7 +73,7 @@ check_backup() {
     sql checkpoint
     on alpha mkdir -p ${backup%/*}
     put alpha /root/passphrase <<<sesame
-    on alpha keelson backup $backup --volumes --passphrase-file /root/passphrase
+    on alpha keelson backup $backup --passphrase-file /root/passphrase
     on alpha keelson restore $backup --passphrase-file /root/passphrase --claim shop/data-db-0 --to /var/lib/restored
     table=/var/lib/restored/volume/own/$(sql "select pg_relation_filepath('orders')")
     on alpha test -s "$table" || die "the backup lacks the table's file"

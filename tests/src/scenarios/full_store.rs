@@ -43,7 +43,7 @@ fn filled_and_emptied() -> Result<()> {
         stages.end("join", &[alpha, beta])?;
 
         let backup = path(alpha, "full.backup");
-        alpha.keelson("backup", &[&backup])?;
+        alpha.keelson("backup", &[&backup, "--no-volumes", "--unencrypted"])?;
         stages.end("backup", &[alpha, beta])?;
         alpha.power_cut()?;
         beta.power_cut()?;

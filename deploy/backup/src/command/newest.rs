@@ -6,12 +6,14 @@ use std::time::Duration;
 use jiff::Timestamp;
 use keelson_cli::{Error, Result, in_time};
 use keelson_formats::terminal::quoted;
-use keelson_supervisor::cluster::Layout;
+use keelson_supervisor::cluster::{Cluster, Layout};
 use keelson_supervisor::kept;
 use keelson_supervisor::{files, incarnation};
 
 use crate::catalog::Catalog;
-use crate::{Schedule, Shelf, local, schedule, verify};
+use crate::passphrase::Passphrases;
+use crate::schedule::record::{self, View};
+use crate::{Schedule, Shelf, local, verify};
 
 /// Of the scheduled ones, which may have to be downloaded.
 const MAX_TRIED: usize = 5;
@@ -61,8 +63,15 @@ pub async fn newest_good(layout: &Layout) -> Result<Good> {
     if is_later(&good, written.ok().and_then(|time| time.try_into().ok())) {
         good = newer(good, of_file(layout, &of_upgrade, &mut failures).await);
     }
-    if is_later(&good, schedule::last(layout).or(Some(Timestamp::MAX))) {
-        good = newer(good, scheduled(layout, &mut failures).await);
+    // A schedule of the previous release is in the cluster's record only once a store has run.
+    let mut schedules = View::cached(layout).record.schedules;
+    let earlier = record::read_own_file(layout).ok().flatten().filter(|earlier| earlier.name.is_empty());
+    let own_name = Cluster::demand(layout).map(|cluster| cluster.node_names().remove(0)).unwrap_or_default();
+    schedules.extend(earlier.map(|earlier| Schedule { name: own_name, ..earlier }));
+    for schedule in &schedules {
+        if is_later(&good, schedule.state.last_good.or(Some(Timestamp::MAX))) {
+            good = newer(good, scheduled(layout, schedule, &mut failures).await);
+        }
     }
     match good {
         Some(good) => Ok(Good { passed_over: failures, ..good }),
@@ -75,8 +84,7 @@ async fn of_file(layout: &Layout, file: &Path, failures: &mut Vec<String>) -> Op
     verified(layout, &shelf, file.file_name()?.to_str()?, None, Vec::new(), "", failures).await
 }
 
-async fn scheduled(layout: &Layout, failures: &mut Vec<String>) -> Option<Good> {
-    let schedule = Schedule::load(layout).ok()??;
+async fn scheduled(layout: &Layout, schedule: &Schedule, failures: &mut Vec<String>) -> Option<Good> {
     let (mut flags, mut notes) = (Vec::new(), Vec::new());
     if let Shelf::S3(bucket) = &schedule.shelf {
         flags = bucket.flags();
@@ -90,10 +98,14 @@ async fn scheduled(layout: &Layout, failures: &mut Vec<String>) -> Option<Good> 
         notes.extend(file.is_none().then_some("type the passphrase, then Ctrl-D"));
         flags.push(("--passphrase-file", file.map_or("/dev/stdin".to_owned(), |file| file.display().to_string())));
     }
-    let note = if notes.is_empty() { String::new() } else { format!("  # {} (see backups.json)", notes.join("; ")) };
-    let names = in_time("list the backups", LIST_TIMEOUT, schedule.taken(layout)).await;
+    let note = if notes.is_empty() {
+        String::new()
+    } else {
+        format!("  # {} (see {})", notes.join("; "), record::view_file(layout).display())
+    };
+    let names = in_time("list the backups", LIST_TIMEOUT, schedule.taken()).await;
     let names = names.inspect_err(|error| failures.push(error.to_string())).ok()?;
-    let (catalog, own) = (Catalog::load(layout, &schedule.shelf), incarnation::cluster_id(layout).ok());
+    let (catalog, own) = (Catalog::load(layout, schedule), incarnation::cluster_id(layout).ok());
     let may_be_own =
         |name: &&String| catalog.summary(name).zip(own.as_ref()).is_none_or(|(it, own)| it.cluster == *own);
     for name in names.iter().rev().filter(may_be_own).take(MAX_TRIED) {
@@ -115,7 +127,8 @@ async fn verified(
     note: &str,
     failures: &mut Vec<String>,
 ) -> Option<Good> {
-    let (verified, location) = (verify::stored(layout, shelf, name, passphrase).await, shelf.location(name));
+    let (verified, location) =
+        (verify::stored(layout, shelf, name, &Passphrases::exactly(passphrase)).await, shelf.location(name));
     let verified = verified.inspect_err(|error| failures.push(format!("{name}: {error}"))).ok()?;
     let restore_command = restore_command(layout, &location, &flags) + note;
     Some(Good { location, time: verified.time, restore_command, revision: verified.revision, passed_over: Vec::new() })

@@ -97,7 +97,7 @@ pub async fn restore(
     machine::need_root()?;
     let source = match &options.at {
         Some(at) => Source::at(layout, &options.target, &options.access, at).await?,
-        None => Source::of_file(&options.target, &options.access)?,
+        None => Source::of_file(layout, &options.target, &options.access)?,
     };
     if options.parts.names_a_part() {
         return parts::restore(layout, &source, &options.parts, false).await;
@@ -109,6 +109,7 @@ pub async fn restore(
     } else {
         restore_cluster(layout, &source, options).await?;
     }
+    let _no_backups = crate::workspace::hold_for_restore(layout)?;
     up.await?;
     if are_awaited() {
         parts::restore(layout, &source, &options.parts, options.node_name.is_some() && !options.force).await?;
@@ -122,7 +123,7 @@ pub async fn restore(
 
 /// Leaves a cluster that `up` takes up.
 async fn restore_cluster(layout: &Layout, source: &Source, options: &RestoreOptions) -> Result<()> {
-    let Source { shelf, name, passphrase } = source;
+    let Source { shelf, name, passphrases } = source;
     let _alone = files::lock(&layout.configuration())?;
     let root = layout.root().display();
     if layout.cluster_file().exists() && !options.replace {
@@ -141,8 +142,8 @@ async fn restore_cluster(layout: &Layout, source: &Source, options: &RestoreOpti
     files::directory(draft.root(), 0o700)?;
     let prepared = async {
         let file = shelf.fetch(name, draft.root().join("fetched")).await?;
-        archive::unpack(&file, draft.root(), passphrase.as_deref())
-            .map_err(|error| Error::file("restore", Path::new(&options.target), error))?;
+        archive::unpack(&file, draft.root(), passphrases)
+            .map_err(|error| Error::file("restore", Path::new(&options.target), error.into_error()))?;
         verify::require_plain_files(draft.root())?;
         let foreign = || Error::new(format!("{} was not made by `keelson backup`", options.target));
         let backed_up = Cluster::load(&draft)?.filter(Cluster::is_server).ok_or_else(foreign)?;

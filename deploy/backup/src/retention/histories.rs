@@ -199,7 +199,7 @@ impl World {
         directory.record = Some(lineage.clone());
         directory.writes.insert(self.random.random());
         self.snapshots.insert(snapshot.clone(), directory.writes.clone());
-        Some(SavedCopy { snapshot, lineage, is_whole: self.random.random_bool(0.85) })
+        Some(SavedCopy { snapshot, lineage, is_whole: self.random.random_bool(0.85), bytes: 0 })
     }
 
     fn back_up(&mut self) -> Result<(), String> {

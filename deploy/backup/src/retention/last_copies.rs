@@ -18,6 +18,8 @@ pub struct Summary {
     pub claims_without_data: Vec<String>,
     /// The snapshots of the [`last_copies`] when it was taken. The backups that show why they are the last may have expired since.
     pub last_copies: Option<Vec<String>>,
+    /// The snapshots from before their volumes [lost most of their data](super::losses), as known when it was taken.
+    pub before_losses: Vec<String>,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -33,6 +35,8 @@ pub struct SavedCopy {
     pub snapshot: String,
     pub lineage: Lineage,
     pub is_whole: bool,
+    /// The size of its files.
+    pub bytes: u64,
 }
 
 /// A whole copy, with the index of its backup.

@@ -3,10 +3,10 @@
 #[cfg(test)]
 mod histories;
 mod last_copies;
+mod losses;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use clap::{Args, value_parser};
 use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::Offset;
@@ -18,20 +18,26 @@ pub use last_copies::{SavedCopy, Summary, Volume};
 pub const PREFIX: &str = "keelson_";
 const TIME: &str = "%Y%m%dT%H%M%SZ";
 
-#[derive(Clone, Copy, Default, PartialEq, Args, Serialize, Deserialize)]
+/// For how many days, weeks and months the last backup of each stays.
+#[derive(Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Periods {
-    /// Also keep the last scheduled backup of each of so many days
-    #[arg(long = "keep-daily", value_name = "N", requires = "every", default_value_t, value_parser = value_parser!(u16).range(..=900))]
     pub days: u16,
-
-    /// The same for weeks
-    #[arg(long = "keep-weekly", value_name = "N", requires = "every", default_value_t, value_parser = value_parser!(u16).range(..=900))]
     pub weeks: u16,
-
-    /// The same for months
-    #[arg(long = "keep-monthly", value_name = "N", requires = "every", default_value_t, value_parser = value_parser!(u16).range(..=900))]
     pub months: u16,
+}
+
+impl Periods {
+    /// The periods of a new schedule.
+    pub const DEFAULT: Periods = Periods { days: 7, weeks: 4, months: 6 };
+
+    pub fn at_least(self, least: Periods) -> Periods {
+        Periods {
+            days: self.days.max(least.days),
+            weeks: self.weeks.max(least.weeks),
+            months: self.months.max(least.months),
+        }
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, PartialOrd)]
@@ -73,8 +79,13 @@ impl Name {
         Some(Name { number: number.parse().ok()?, time, extent })
     }
 
+    /// Returns a time as it stands in a name.
+    pub fn stamp(time: Timestamp) -> String {
+        time.strftime(TIME).to_string()
+    }
+
     pub fn file(self, beginning: &str) -> String {
-        format!("{beginning}{:08}_{}.{}", self.number, self.time.strftime(TIME), self.extent.ending())
+        format!("{beginning}{:08}_{}.{}", self.number, Name::stamp(self.time), self.extent.ending())
     }
 }
 
@@ -90,12 +101,14 @@ pub struct Plan {
     pub expired: Vec<String>,
     /// The files that stay only because they have the last copies of these claims.
     pub held: BTreeMap<String, Vec<String>>,
+    /// The files that stay only because these claims lost most of their data afterwards.
+    pub before_losses: BTreeMap<String, Vec<String>>,
 }
 
 /// Decides which backups of this cluster go.
 ///
 /// No backup pushes out one that has more. So the rules are applied to those with all volumes, to those with any, to all, and for each
-/// present volume to those with a whole copy of it. Beyond the rules, the [`last_copies`] stay.
+/// present volume to those with a whole copy of it. Beyond the rules, the [`last_copies`] stay, and those from before [`losses`].
 pub fn plan(backups: &[Backup], cluster: &str, last: u16, periods: Periods) -> Plan {
     let mut kept = BTreeSet::new();
     for least in Extent::ALL {
@@ -120,14 +133,33 @@ pub fn plan(backups: &[Backup], cluster: &str, last: u16, periods: Periods) -> P
         held.entry(with_volumes[found.backup].file.clone()).or_default().push(found.volume.claim.clone());
     }
     held.retain(|file, _| !kept.contains(file));
+    let mut before_losses: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    let recorded = BTreeSet::from_iter(with_volumes.last().iter().flat_map(|newest| &newest.summary.before_losses));
+    for Backup { file, summary, .. } in with_volumes.iter().filter(|backup| !kept.contains(&backup.file)) {
+        for volume in
+            summary.volumes.iter().filter(|it| it.copy.as_ref().is_some_and(|it| recorded.contains(&it.snapshot)))
+        {
+            before_losses.entry(file.clone()).or_default().push(volume.claim.clone());
+        }
+    }
+    kept.extend(held.keys().chain(before_losses.keys()));
     let files = own(backups, cluster, Extent::Objects).into_iter().map(|backup| backup.file.clone());
-    Plan { expired: files.filter(|file| !kept.contains(file) && !held.contains_key(file)).collect(), held }
+    let expired = files.filter(|file| !kept.contains(file)).collect();
+    Plan { expired, held, before_losses }
 }
 
 /// Returns what a new backup with volumes records as [`Summary::last_copies`].
 pub fn last_snapshots(earlier: &[Backup], new: &Summary) -> Vec<String> {
     let earlier = own(earlier, &new.cluster, Extent::Partial).into_iter().map(|backup| &backup.summary);
     last_copies(&Vec::from_iter(earlier.chain([new]))).iter().map(|found| found.copy.snapshot.clone()).collect()
+}
+
+/// Returns what a new backup with volumes records as [`Summary::before_losses`].
+pub fn snapshots_before_losses(earlier: &[Backup], new: &Summary) -> Vec<String> {
+    losses::before_losses(
+        &Vec::from_iter(own(earlier, &new.cluster, Extent::Partial).iter().map(|it| &it.summary)),
+        new,
+    )
 }
 
 fn own<'a>(backups: &'a [Backup], cluster: &str, least: Extent) -> Vec<&'a Backup> {
@@ -161,8 +193,12 @@ mod tests {
             let time =
                 "2026-01-01T00:00Z".parse::<Timestamp>().unwrap() + SignedDuration::from_hours(12 * i64::from(number));
             let (name, snapshot) = (Name { number, time, extent: extent(number) }, number.to_string());
-            let copy =
-                SavedCopy { snapshot, lineage: Lineage::unrecorded(time), is_whole: name.extent == Extent::Volumes };
+            let copy = SavedCopy {
+                snapshot,
+                lineage: Lineage::unrecorded(time),
+                is_whole: name.extent == Extent::Volumes,
+                bytes: 0,
+            };
             let volumes = vec![Volume { name: "v".into(), claim: "c".into(), copy: Some(copy) }];
             backups.push(Backup {
                 file: name.file("keelson_a_"),
@@ -179,6 +215,31 @@ mod tests {
     fn the_last_backup_of_each_period_stays() {
         let kept = remaining(2 * 70, 2, Periods { days: 2, weeks: 3, months: 3 }, |_| Extent::Objects);
         assert_eq!(kept, ["01-31 12", "02-28 12", "03-01 12", "03-08 12", "03-10 12", "03-11 00", "03-11 12"]);
+    }
+
+    /// Takes a backup of a volume of each size, of which the rules keep two, and returns the sizes in those that remain.
+    fn remaining_sizes(sizes: &[u64]) -> Vec<u64> {
+        let mut backups = Vec::new();
+        for (number, &bytes) in (0..).zip(sizes) {
+            let name = Name { number, time: Timestamp::UNIX_EPOCH, extent: Extent::Volumes };
+            let lineage = Lineage::unrecorded(Timestamp::from_second(number.into()).unwrap());
+            let copy = SavedCopy { snapshot: number.to_string(), lineage, is_whole: true, bytes };
+            let volumes = vec![Volume { name: "v".into(), claim: "c".into(), copy: Some(copy) }];
+            let mut summary = Summary { volumes, ..Summary::default() };
+            summary.before_losses = snapshots_before_losses(&backups, &summary);
+            backups.push(Backup { file: name.file("keelson_a_"), name, summary });
+            let expired = plan(&backups, "", 2, Periods::default()).expired;
+            backups.retain(|backup| !expired.contains(&backup.file));
+        }
+        backups.iter().filter_map(|backup| Some(backup.summary.volumes[0].copy.as_ref()?.bytes)).collect()
+    }
+
+    #[test]
+    fn the_last_copy_before_a_loss_stays() {
+        assert_eq!(remaining_sizes(&[100, 99, 0, 0, 0, 200, 201]), [99, 200, 201]);
+        assert_eq!(remaining_sizes(&[100, 70, 49, 49, 49]), [100, 49, 49]);
+        assert_eq!(remaining_sizes(&[100, 50, 51, 52]), [51, 52]);
+        assert_eq!(remaining_sizes(&[900, 0, 11, 0, 12, 0, 13, 0, 14, 0, 0]), [900, 13, 14, 0, 0]);
     }
 
     #[test]

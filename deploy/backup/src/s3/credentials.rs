@@ -13,20 +13,20 @@ use serde::{Deserialize, Serialize};
 pub struct Options {
     /// File with the keys, in the format of ~/.aws/credentials; automatic backups read it each time [default: the variables
     /// AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_SESSION_TOKEN]
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", global = true)]
     s3_credentials_file: Option<PathBuf>,
 
     /// Section of --s3-credentials-file
-    #[arg(long, value_name = "NAME", env = "AWS_PROFILE", default_value = "default")]
+    #[arg(long, value_name = "NAME", env = "AWS_PROFILE", default_value = "default", global = true)]
     s3_profile: String,
 
     /// Use the machine's own role, from the EC2 instance metadata service (IMDSv2)
-    #[arg(long, conflicts_with = "s3_credentials_file")]
+    #[arg(long, conflicts_with = "s3_credentials_file", global = true)]
     s3_instance_role: bool,
 
     /// URL of the instance metadata service, for --s3-instance-role
     #[arg(long, value_name = "URL", env = "AWS_EC2_METADATA_SERVICE_ENDPOINT")]
-    #[arg(default_value = "http://169.254.169.254")]
+    #[arg(default_value = "http://169.254.169.254", global = true)]
     s3_metadata_endpoint: String,
 }
 
@@ -38,9 +38,9 @@ struct Keys {
     session_token: Option<String>,
 }
 
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Credentials {
-    /// As they were at first. Also those of a file are stored: after `upgrade --back`, an earlier release knows no others.
+    /// Those of a file are stored too, as they were at the last backup, for a server that does not have the file.
     #[serde(flatten)]
     keys: Keys,
     /// With the profile.
@@ -51,7 +51,12 @@ pub struct Credentials {
 }
 
 impl Options {
-    pub fn find(&self) -> Result<Credentials> {
+    pub fn are_named(&self) -> bool {
+        self.s3_instance_role || self.s3_credentials_file.is_some()
+    }
+
+    /// Without a flag, the `earlier` credentials stay. Variables replace only keys that have come from variables.
+    pub fn find(&self, earlier: Option<&Credentials>) -> Result<Credentials> {
         if self.s3_instance_role {
             return Ok(Credentials {
                 metadata_endpoint: Some(self.s3_metadata_endpoint.clone()),
@@ -62,7 +67,11 @@ impl Options {
             let credentials_file = lasting(file).zip(Some(self.s3_profile.clone()));
             return Ok(Credentials { keys: read(file, &self.s3_profile)?, credentials_file, metadata_endpoint: None });
         }
-        let keys = Keys::by_name(|name| std::env::var(name.to_uppercase()).ok()).map_err(|missing| {
+        let keys = Keys::by_name(|name| std::env::var(name.to_uppercase()).ok());
+        if let Some(earlier) = earlier.filter(|earlier| keys.is_err() || !earlier.flags().is_empty()) {
+            return Ok(earlier.clone());
+        }
+        let keys = keys.map_err(|missing| {
             Error::new(format!("{} is not set", missing.to_uppercase()))
                 .hint("give --s3-credentials-file ~/.aws/credentials, or --s3-instance-role; sudo drops variables")
         })?;
@@ -116,8 +125,8 @@ impl Credentials {
             return Ok(builder.with_metadata_endpoint(super::base_url(endpoint, "--s3-metadata-endpoint")?));
         }
         let keys = match &self.credentials_file {
-            Some((file, profile)) => read(file, profile)?,
-            None => self.keys.clone(),
+            Some((file, profile)) if file.exists() => read(file, profile)?,
+            _ => self.keys.clone(),
         };
         let fits_a_header = |text: &String| text.bytes().all(|byte| byte.is_ascii_graphic());
         if !fits_a_header(&keys.key_id) || !keys.session_token.iter().all(fits_a_header) {
@@ -127,6 +136,16 @@ impl Credentials {
         }
         let builder = builder.with_access_key_id(keys.key_id).with_secret_access_key(keys.secret);
         Ok(keys.session_token.into_iter().fold(builder, AmazonS3Builder::with_token))
+    }
+
+    pub fn copy_file(&mut self) {
+        if let Some(Ok(keys)) = self.credentials_file.as_ref().map(|(file, profile)| read(file, profile)) {
+            self.keys = keys;
+        }
+    }
+
+    pub fn are_of_the_machine(&self) -> bool {
+        self.metadata_endpoint.is_some()
     }
 
     pub fn are_temporary(&self) -> bool {

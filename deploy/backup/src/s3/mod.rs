@@ -11,6 +11,7 @@ mod tests;
 mod tls;
 mod transport;
 
+use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -21,8 +22,8 @@ use keelson_cli::{Error, Result};
 use object_store::aws::AmazonS3Builder;
 use object_store::multipart::MultipartStore;
 use object_store::path::Path as Key;
-use object_store::{ObjectStoreExt, RetryConfig};
-use reqwest::Url;
+use object_store::{ObjectStoreExt, RetryConfig, RetryError};
+use reqwest::{StatusCode, Url};
 use serde::{Deserialize, Serialize};
 
 use super::workspace::temporary;
@@ -35,23 +36,26 @@ pub use session::Session;
 
 /// A larger file is uploaded in parts of this size. S3 takes 10,000 parts.
 const PART_BYTES: u64 = 8 << 20;
-const RETRIES: usize = 5;
+/// A request is repeated for so long. The library also stops at a number of retries, which must therefore be out of reach.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(180);
+/// A larger file of CAs is the machine's bundle, which other servers have too.
+const MAX_COPIED_CA_BYTES: usize = 64 << 10;
+const DEFAULT_REGION: &str = "us-east-1";
 const MAX_ERROR_CHARS: usize = 600;
 
 #[derive(Args)]
 pub struct Server {
     /// URL of the S3 service, such as https://s3.eu-west-1.amazonaws.com
-    #[arg(long, value_name = "URL", env = "AWS_ENDPOINT_URL")]
+    #[arg(long, value_name = "URL", env = "AWS_ENDPOINT_URL", global = true)]
     s3_endpoint: Option<String>,
 
-    /// The bucket's region
-    #[arg(long, value_name = "NAME", env = "AWS_REGION", default_value = "us-east-1")]
-    s3_region: String,
+    /// The bucket's region [default: us-east-1]
+    #[arg(long, value_name = "NAME", env = "AWS_REGION", global = true)]
+    s3_region: Option<String>,
 
     /// Certificates in PEM that are trusted beside the machine's: a private CA, or the server's own; automatic backups read the
     /// file each time [default: the variables AWS_CA_BUNDLE and SSL_CERT_FILE]
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", global = true)]
     s3_ca_file: Vec<PathBuf>,
 
     #[command(flatten)]
@@ -59,6 +63,10 @@ pub struct Server {
 }
 
 impl Server {
+    pub fn names_a_file(&self) -> bool {
+        !self.s3_ca_file.is_empty() || self.credentials.are_named()
+    }
+
     /// Also the variables count here, since the supervisor does not have them.
     fn ca_files(&self) -> Result<Vec<PathBuf>> {
         if self.s3_ca_file.is_empty() {
@@ -83,12 +91,15 @@ impl From<object_store::Error> for Failure {
 }
 
 /// Stored with the schedule of automatic backups.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Bucket {
     endpoint: String,
     region: String,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     ca_files: Vec<PathBuf>,
+    /// The content of those files, for a server that does not have them.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    ca_copies: BTreeMap<PathBuf, String>,
     #[serde(flatten)]
     credentials: Credentials,
     pub name: String,
@@ -97,20 +108,39 @@ pub struct Bucket {
 }
 
 impl Bucket {
-    /// `location` is `BUCKET/PREFIX`.
-    pub fn new(location: &str, server: &Server) -> Result<Self> {
+    /// `location` is `BUCKET/PREFIX`. What `server` does not name is taken from `earlier`, unless that is at another endpoint.
+    pub fn new(location: &str, server: &Server, earlier: Option<&Bucket>) -> Result<Self> {
         let mut parts = location.split('/').filter(|part| !part.is_empty());
         let name = parts.next().ok_or_else(|| Error::new("bucket or key is missing").hint("write s3://BUCKET/KEY"))?;
-        let endpoint = server.s3_endpoint.as_ref();
+        let endpoint = server.s3_endpoint.as_deref().map(|endpoint| endpoint.trim_end_matches('/'));
+        let earlier = earlier.filter(|earlier| endpoint.is_none_or(|endpoint| endpoint == earlier.endpoint));
+        let endpoint = endpoint.or(earlier.map(|earlier| earlier.endpoint.as_str()));
         let endpoint = endpoint.ok_or_else(|| Error::new("no server of S3 is named").hint("give --s3-endpoint"))?;
+        let region = server.s3_region.as_deref().or(earlier.map(|earlier| earlier.region.as_str()));
+        let (ca_files, ca_copies) = match earlier.filter(|it| server.s3_ca_file.is_empty() && !it.ca_files.is_empty()) {
+            Some(earlier) => (earlier.ca_files.clone(), earlier.ca_copies.clone()),
+            None => (server.ca_files()?, BTreeMap::new()),
+        };
         Ok(Self {
-            endpoint: endpoint.trim_end_matches('/').to_owned(),
-            region: server.s3_region.clone(),
-            ca_files: server.ca_files()?,
-            credentials: server.credentials.find()?,
+            endpoint: endpoint.to_owned(),
+            region: region.unwrap_or(DEFAULT_REGION).to_owned(),
+            ca_files,
+            ca_copies,
+            credentials: server.credentials.find(earlier.map(|earlier| &earlier.credentials))?,
             name: name.to_owned(),
             prefix: parts.flat_map(|part| [part, "/"]).collect(),
         })
+    }
+
+    /// Takes in what its files of keys and CAs have now, so that a server without them can take its backups over.
+    pub fn copy_files(&mut self) {
+        self.credentials.copy_file();
+        for file in &self.ca_files {
+            if let Some(text) = keelson_supervisor::files::text(file).ok().filter(|it| it.len() <= MAX_COPIED_CA_BYTES)
+            {
+                self.ca_copies.insert(file.clone(), text);
+            }
+        }
     }
 
     /// Whether its credentials expire and nothing renews them.
@@ -192,13 +222,17 @@ impl Bucket {
         }
         let endpoint = base_url(&self.endpoint, "--s3-endpoint")?;
         let builder = AmazonS3Builder::new()
-            .with_http_connector(Transport::new(&endpoint, &self.ca_files)?)
+            .with_http_connector(Transport::new(&endpoint, &self.ca_files, &self.ca_copies)?)
             .with_endpoint(endpoint)
             .with_region(&self.region)
             .with_bucket_name(&self.name)
             // Not every service that speaks S3 has it.
             .with_disable_bulk_delete(true)
-            .with_retry(RetryConfig { max_retries: RETRIES, retry_timeout: RETRY_TIMEOUT, ..RetryConfig::default() });
+            .with_retry(RetryConfig {
+                max_retries: usize::MAX,
+                retry_timeout: RETRY_TIMEOUT,
+                ..RetryConfig::default()
+            });
         let builder = self.credentials.give(builder)?;
         // Its clients share the keys of the machine's role.
         let keys = builder.clone().build().map_err(self.failed("use"))?.credentials().clone();
@@ -209,16 +243,29 @@ impl Bucket {
         move |error| {
             let (what, reason) =
                 (format!("cannot {verb} the bucket {} at {}", self.name, self.endpoint), reason(&error));
-            let hint = match reason.contains("invalid peer certificate") {
-                true => {
+            let hint = match response_of(&error).map(RetryError::status) {
+                _ if reason.contains("invalid peer certificate") => {
                     "give its CA, or its own certificate, with --s3-ca-file, and use the name that the certificate has"
                         .to_owned()
                 }
-                false => self.credentials.hint(),
+                Some(Some(status)) if status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS => {
+                    "the service is busy or has a fault: try again later".to_owned()
+                }
+                Some(Some(StatusCode::NOT_FOUND)) => "check the names of the bucket and of the backup".to_owned(),
+                Some(None) if !self.credentials.are_of_the_machine() => {
+                    "check --s3-endpoint, and that this machine reaches it".to_owned()
+                }
+                _ => self.credentials.hint(),
             };
             Error::new(what).quoting(&reason).hint(hint)
         }
     }
+}
+
+/// Returns how the last attempt at a request has ended.
+fn response_of(error: &object_store::Error) -> Option<&RetryError> {
+    let first: &(dyn std::error::Error + 'static) = error;
+    std::iter::successors(Some(first), |cause| cause.source()).find_map(|cause| cause.downcast_ref())
 }
 
 fn reason(error: &object_store::Error) -> String {

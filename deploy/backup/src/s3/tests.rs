@@ -47,7 +47,7 @@ fn by_flags(flags: &str) -> Bucket {
         server: Server,
     }
     let server = Command::parse_from(["keelson"].into_iter().chain(flags.split(' '))).server;
-    let text = serde_json::to_string(&Bucket::new("b", &server).expect("a bucket")).expect("JSON");
+    let text = serde_json::to_string(&Bucket::new("b", &server, None).expect("a bucket")).expect("JSON");
     serde_json::from_str(&text).expect("readable")
 }
 
@@ -65,6 +65,16 @@ async fn a_listing_goes_through_all_pages_and_past_a_busy_server() -> Result<()>
     let (url, requests) = server(&[(200, &first), (503, ""), (200, &page("k2", ""))]);
     assert_eq!(stored(&url).names("k").await?, ["k&1", "k2"]);
     assert!(lines(&requests)[2].contains("continuation-token=t"));
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_busy_service_is_outlasted_and_the_keys_are_not_blamed_for_its_faults() -> Result<()> {
+    let slow_down = (503, "<Error><Code>SlowDown</Code></Error>");
+    let (url, _requests) = server(&[&[slow_down; 7][..], &[EMPTY, (501, "")]].concat());
+    stored(&url).names("").await?;
+    let error = stored(&url).names("").await.expect_err("a fault").to_string();
+    assert!(error.contains("501") && !error.contains("the keys"), "{error}");
     Ok(())
 }
 
@@ -95,14 +105,20 @@ async fn a_credentials_file_is_read_each_time_and_its_token_is_signed() -> Resul
         let text = format!("[x]\naws_access_key_id=id\naws_secret_access_key=s\naws_session_token={token}\n");
         std::fs::write(&file, text).expect("written");
     };
-    let (url, requests) = server(&[EMPTY]);
+    let (url, requests) = server(&[EMPTY, EMPTY]);
     write("old");
-    let bucket =
+    let mut bucket =
         by_flags(&format!("--s3-endpoint={url} --s3-profile=x --s3-credentials-file={}", file.path().display()));
     write("new");
     bucket.names("").await?;
     let head = requests.recv().expect("a request");
     assert!(head.contains("x-amz-security-token: new") && head.contains(";x-amz-security-token,"), "{head}");
+
+    // Another server, which lacks the file, uses the keys of the last backup.
+    bucket.copy_files();
+    drop(file);
+    bucket.names("").await?;
+    assert!(requests.recv().expect("a request").contains("x-amz-security-token: new"));
     Ok(())
 }
 

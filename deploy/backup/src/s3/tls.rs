@@ -3,6 +3,7 @@
 //! That is more than webpki takes. What people make with two lines of `openssl` calls itself a CA, or is of version 1, or has its
 //! name as the common name only. Such a certificate counts if it is trusted itself, or is signed directly by a CA that is.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -21,11 +22,15 @@ use x509_parser::prelude::{GeneralName, X509Certificate, X509Version};
 
 type Checked<Value> = Result<Value, rustls::Error>;
 
-/// Trusts the machine's CAs, which `SSL_CERT_FILE` and `SSL_CERT_DIR` replace, and those in the files.
-pub fn client_config(ca_files: &[PathBuf]) -> Result<ClientConfig> {
+/// Trusts the machine's CAs, which `SSL_CERT_FILE` and `SSL_CERT_DIR` replace, and those in the files. A copy stands in for a
+/// file that this machine lacks.
+pub fn client_config(ca_files: &[PathBuf], copies: &BTreeMap<PathBuf, String>) -> Result<ClientConfig> {
     let mut trusted = rustls_native_certs::load_native_certs().certs;
     for file in ca_files {
-        let pem = keelson_formats::text::read_bytes(file).map_err(|error| Error::file("read", file, error))?;
+        let pem = match copies.get(file).filter(|_| !file.exists()) {
+            Some(copy) => copy.clone().into_bytes(),
+            None => keelson_formats::text::read_bytes(file).map_err(|error| Error::file("read", file, error))?,
+        };
         let named: Vec<_> = CertificateDer::pem_slice_iter(&pem).flatten().collect();
         if named.is_empty() {
             return Err(Error::new(format!("{} holds no certificate in PEM", file.display())));
@@ -218,7 +223,8 @@ mod tests {
                     .expect("known")
                     .with_no_client_auth()
                     .with_cert_resolver(Arc::new(SingleCertAndKey::from(own)));
-                let client = TlsConnector::from(Arc::new(client_config(&[file(trusted)]).expect("a client")));
+                let client =
+                    TlsConnector::from(Arc::new(client_config(&[file(trusted)], &BTreeMap::new()).expect("a client")));
                 let (near, far) = tokio::io::duplex(1 << 16);
                 let connecting = client.connect(name.try_into().expect("a name"), near);
                 let (connected, _) = tokio::join!(connecting, TlsAcceptor::from(Arc::new(server)).accept(far));

@@ -1,10 +1,12 @@
 //! The HTTP client below `object_store`: timeouts, a limit on responses, and no proxy on the way to the metadata service.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::time::Duration;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
 
 use futures::TryStreamExt;
-use keelson_cli::{Error, Result};
+use keelson_cli::{Error, Result, output};
 use object_store::ClientOptions;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpResponseBody, HttpService,
@@ -22,25 +24,34 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3600);
 /// Of everything but a download.
 const MAX_RESPONSE_BYTES: usize = 4 << 20;
 
+/// A service that has never responded is tried only for this long, because its address is most likely wrong.
+const FIRST_CONTACT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Whether the service has responded to this process, and whether the user has been told that requests are repeated.
+static HAS_RESPONDED: AtomicBool = AtomicBool::new(false);
+static IS_RETRYING: AtomicBool = AtomicBool::new(false);
+
 #[derive(Clone, Debug)]
 pub struct Transport {
     /// With a slash at its end.
     endpoint: String,
     to_s3: Client,
     to_metadata: Client,
+    created: Instant,
 }
 
 impl Transport {
-    pub fn new(endpoint: &str, ca_files: &[PathBuf]) -> Result<Self> {
+    pub fn new(endpoint: &str, ca_files: &[PathBuf], ca_copies: &BTreeMap<PathBuf, String>) -> Result<Self> {
         let builder = || Client::builder().connect_timeout(CONNECT_TIMEOUT).redirect(reqwest::redirect::Policy::none());
         // Plain HTTP also works on a machine without CA certificates.
         let to_s3 = match endpoint.starts_with("https:") {
-            true => builder().tls_backend_preconfigured(tls::client_config(ca_files)?),
+            true => builder().tls_backend_preconfigured(tls::client_config(ca_files, ca_copies)?),
             false => builder().tls_certs_only([]),
         };
         let failed = |error| Error::tried("make an HTTP client", error);
         Ok(Self {
             endpoint: format!("{endpoint}/"),
+            created: Instant::now(),
             to_s3: to_s3.build().map_err(failed)?,
             to_metadata: builder().no_proxy().tls_certs_only([]).build().map_err(failed)?,
         })
@@ -66,7 +77,22 @@ impl HttpService for Transport {
             _ => (&self.to_s3, TRANSFER_TIMEOUT),
         };
         let request = client.request(head.method, url).headers(head.headers).timeout(timeout).body(Body::wrap(body));
-        let mut received = request.send().await.map_err(classified)?;
+        let mut received = match request.send().await {
+            Ok(received) => received,
+            Err(error) if is_for_s3 && HAS_RESPONDED.load(Ordering::Relaxed) => {
+                announce_retries("does not respond");
+                return Err(classified(error));
+            }
+            Err(error) if self.created.elapsed() < FIRST_CONTACT_TIMEOUT => return Err(classified(error)),
+            Err(error) => return Err(HttpError::new(HttpErrorKind::Unknown, error)),
+        };
+        HAS_RESPONDED.fetch_or(is_for_s3, Ordering::Relaxed);
+        let status = received.status();
+        if (status.is_server_error() && status != StatusCode::NOT_IMPLEMENTED)
+            || status == StatusCode::TOO_MANY_REQUESTS
+        {
+            announce_retries(&format!("responds with {status}"));
+        }
 
         let mut response = HttpResponse::new(Vec::new().into());
         (*response.status_mut(), *response.headers_mut()) = (received.status(), received.headers().clone());
@@ -90,6 +116,13 @@ impl HttpService for Transport {
         // The library insists on one after an upload. Backups do not need it, and have always worked with services that send none.
         response.headers_mut().entry(ETAG).or_insert(HeaderValue::from_static("\"\""));
         Ok(response)
+    }
+}
+
+fn announce_retries(cause: &str) {
+    if !IS_RETRYING.swap(true, Ordering::Relaxed) {
+        let seconds = super::RETRY_TIMEOUT.as_secs();
+        output::warn(format_args!("The S3 service {cause}. Each request is repeated for up to {seconds} s ..."));
     }
 }
 

@@ -26,6 +26,15 @@ pub struct Contents {
     pub claims_without_data: Vec<String>,
     /// See [`Summary::last_copies`]. Only scheduled backups have it.
     pub last_copies: Option<Vec<String>>,
+    /// See [`Summary::before_losses`].
+    pub before_losses: Vec<String>,
+    /// Somebody has chosen `--no-volumes`.
+    pub is_without_volumes: bool,
+    /// Why no volume at all could be copied.
+    pub failure: Option<String>,
+    /// The secret of a schedule's series. It takes the place of this server's in the backup, where restic's users look for it.
+    #[serde(skip)]
+    pub secret: Option<String>,
 }
 
 impl Contents {
@@ -47,6 +56,7 @@ impl Contents {
             snapshot: it.snapshot.clone(),
             lineage: it.lineage(),
             is_whole: it.flaws.is_empty(),
+            bytes: it.bytes,
         };
         let volume = |record: &Record| Volume {
             name: record.volume_name().to_owned(),
@@ -59,7 +69,15 @@ impl Contents {
             volumes: self.records.iter().map(volume).collect(),
             claims_without_data: self.claims_without_data.clone(),
             last_copies: self.last_copies.clone(),
+            before_losses: self.before_losses.clone(),
         }
+    }
+
+    /// Returns true if the backup has left volumes out although nobody has chosen that, as release 0.7.0 did. Its sentences are all
+    /// that it has stored of that.
+    pub fn lacks_volumes_unasked(&self) -> bool {
+        let reasons = ["without --volumes", "with --no-volumes", "all volumes", "has not provisioned"];
+        !self.is_without_volumes && self.left_out.iter().any(|line| reasons.iter().any(|reason| line.contains(reason)))
     }
 
     pub fn has_data(&self) -> bool {
@@ -73,7 +91,7 @@ impl Contents {
         let images =
             self.images.iter().filter_map(|saved| Some(format!("{}: {}", saved.title(), saved.flaw.as_ref()?)));
         let lacking = self.lacking.iter().map(|(claim, reason)| format!("{claim}: {reason}"));
-        self.records.iter().flat_map(lines).chain(lacking).chain(images).collect()
+        self.records.iter().flat_map(lines).chain(lacking).chain(images).chain(self.failure.clone()).collect()
     }
 
     /// Prints what the backup at `location` leaves out, and fails if it is partial.

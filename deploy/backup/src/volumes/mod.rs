@@ -19,6 +19,6 @@ pub use expiry::expire;
 pub use read_back::read_back;
 pub use record::Record;
 pub use repository::{Repository, Rights};
-pub use series::Series;
+pub use series::{Series, secret_file, server_secret};
 pub use take::{Settings, count_left_out, take};
 pub use verify::verify;

@@ -1,8 +1,10 @@
 //! The names and the keys of repositories.
 //!
-//! Backups that share repositories form a series: those that one server takes with one passphrase, either by hand or on its schedule.
-//! So no other machine writes to a repository while it is pruned, no lock can go stale, and a schedule deletes nothing that a backup
-//! by hand needs. Keys are derived from a secret of the server, and tell a node nothing about the passphrase.
+//! Backups that share repositories form a series: those of one schedule, or those that one server takes by hand, with one
+//! passphrase. So a schedule deletes nothing that a backup by hand needs. Keys are derived from a secret of the server on which the
+//! series began, and tell a node nothing about the passphrase.
+
+use std::path::PathBuf;
 
 use aws_lc_rs::hmac;
 use keelson_cli::{Error, Result};
@@ -10,9 +12,27 @@ use keelson_copier::Key;
 use keelson_supervisor::cluster::{Cluster, Layout};
 use keelson_supervisor::files;
 
-/// The file with the server's secret. It is in the configuration directory, and so in each backup: a restored server goes on with
+use crate::workspace;
+
+/// Returns the file with the server's secret. It is in the configuration directory, and so in each backup: a restored server goes on with
 /// the same repositories.
-const SECRET: &str = "volume-backups.secret";
+pub fn secret_file(layout: &Layout) -> PathBuf {
+    layout.configuration().join("volume-backups.secret")
+}
+
+/// Returns this server's secret, and creates it if there is none.
+pub fn server_secret(layout: &Layout) -> Result<String> {
+    let (file, _alone) = (secret_file(layout), files::lock(&workspace::state(layout).join("secret"))?);
+    if !files::exists(&file)? {
+        files::write(&file, hex::encode(rand::random::<[u8; 32]>()).as_bytes(), 0o600)?;
+    }
+    let secret = files::text(&file)?;
+    if hex::decode_to_slice(&secret, &mut [0; 32]).is_err() {
+        return Err(Error::new(format!("{} is damaged", file.display()))
+            .hint("delete it; earlier backups stay good, and the next one copies all data anew"));
+    }
+    Ok(secret)
+}
 
 pub struct Series {
     key: hmac::Key,
@@ -23,22 +43,12 @@ pub struct Series {
 }
 
 impl Series {
-    /// Derives the series, and creates the server's secret if there is none. The caller holds the
-    /// [lock](crate::workspace::lock).
+    /// Derives a series of this server.
     pub fn open(layout: &Layout, kind: &str, passphrase: Option<&str>) -> Result<Series> {
-        let file = layout.configuration().join(SECRET);
-        if !file.try_exists().map_err(|error| Error::file("read", &file, error))? {
-            files::write(&file, hex::encode(rand::random::<[u8; 32]>()).as_bytes(), 0o600)?;
-        }
-        let secret = files::text(&file)?;
-        if hex::decode_to_slice(&secret, &mut [0; 32]).is_err() {
-            return Err(Error::new(format!("{} is damaged", file.display()))
-                .hint("delete it; earlier backups stay good, and the next one copies all data anew"));
-        }
-        Ok(Series::derive(&secret, &Cluster::demand(layout)?.node_names()[0], kind, passphrase))
+        Ok(Series::derive(&server_secret(layout)?, &Cluster::demand(layout)?.node_names()[0], kind, passphrase))
     }
 
-    pub(super) fn derive(secret: &str, server: &str, kind: &str, passphrase: Option<&str>) -> Series {
+    pub fn derive(secret: &str, server: &str, kind: &str, passphrase: Option<&str>) -> Series {
         let key = |bytes: &[u8]| hmac::Key::new(hmac::HMAC_SHA512, bytes);
         // Restic trims what it reads from a password file.
         let password = passphrase.map(str::trim).filter(|trimmed| !trimmed.is_empty()).unwrap_or(secret).to_owned();

@@ -12,7 +12,8 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use k8s_openapi::api::core::v1::Node;
-use keelson_backup::trial;
+use keelson_backup::schedule::record::View;
+use keelson_backup::{schedule, trial};
 use keelson_cli::{Error, Progress, Result, in_time, retry, say};
 use keelson_client::nodes::is_ready;
 use keelson_client::{Client, DeleteOptions, Patch};
@@ -144,6 +145,9 @@ async fn remove(layout: &Layout, cluster: &Cluster, removal: Removal) -> Result<
         "\n{name} has left the cluster. If the machine still exists, it can join again, or type there: sudo keelson down --purge"
     );
     if !leaving.is_empty() {
+        for note in schedule::notes_on_removal(&View::peek(layout).await, name) {
+            say!("{note}");
+        }
         say!(
             "As a server it had the key of the cluster's CA. If it is not trusted, change the CA: keelson certs ca add"
         );

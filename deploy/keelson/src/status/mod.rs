@@ -179,7 +179,7 @@ pub async fn status(layout: &Layout, format: Format) -> Result<()> {
         status.of_cluster.push(format!("node {name} is NotReady; see `kubectl describe node {name}`"));
     }
     status.problems.extend(manifests::errors(layout));
-    status.of_cluster.extend(report::problems(layout));
+    status.of_cluster.extend(report::problems(layout, &cluster).await);
     status.conclude();
     if format == Format::Json {
         status.findings.extend(doctor::findings::of_machine(&cluster));

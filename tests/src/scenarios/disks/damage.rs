@@ -114,7 +114,7 @@ impl Bench {
             let root = server.cluster.root().display();
             server.shell(&format!("echo words of a passphrase >{}/passphrase", bench.saved.path().display()))?;
             let passphrase = format!("--passphrase-file={}/passphrase", bench.saved.path().display());
-            server.keelson("backup", &[&format!("{root}/var/backups"), "--every=6h", &passphrase])?;
+            server.keelson("backup", &[&format!("{root}/var/backups"), "--every=6h", &passphrase, "--no-volumes"])?;
         }
         for name in PODS {
             eventually(&format!("{name} runs"), || in_pod(server, name, &format!("{SUMS} >/data/sums")))?;

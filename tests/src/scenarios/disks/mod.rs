@@ -34,7 +34,7 @@ use crate::harness::{
 pub(super) use database::Database;
 pub(super) use failover::{cut_off, reconnect};
 
-pub const SCENARIOS: [Scenario<World>; 48] = [
+pub const SCENARIOS: [Scenario<World>; 52] = [
     Scenario::apart("fast-failover", failover::fencing::stops_a_pod_before_it_is_replaced),
     Scenario::apart("fast-failover-paused", failover::fencing::refuses_a_pod_that_outlives_its_lease).slow(),
     Scenario::apart("fast-failover-restarts", failover::fencing::stops_pods_only_without_a_majority).slow(),
@@ -48,6 +48,15 @@ pub const SCENARIOS: [Scenario<World>; 48] = [
     Scenario::apart("disks-moved-data", moves::copied_unmounted_and_deleted),
     Scenario::apart("disks-lost-volumes", volumes::never_replaced_by_nothing),
     Scenario::apart("disks-deleted-claims", deleted_claims::come_back_with_their_data),
+    Scenario::apart("backup-defaults", backups::of_the_cluster::is_whole_and_encrypted_by_default),
+    Scenario::apart("backup-schedule-imported", backups::of_the_cluster::takes_in_the_schedules_of_an_earlier_release)
+        .slow(),
+    Scenario::apart("backup-schedule-taken-over", backups::of_the_cluster::outlives_its_server).slow(),
+    Scenario::apart(
+        "backup-schedule-restored",
+        backups::of_the_cluster::resumes_after_a_restore_unless_the_original_lives,
+    )
+    .slow(),
     Scenario::apart("volume-backups", backups::restores::on_fewer_machines),
     Scenario::apart("volume-backups-in-parts", backups::restores::in_parts).slow(),
     Scenario::apart("volume-backups-paused", backups::pauses::always_end).slow(),

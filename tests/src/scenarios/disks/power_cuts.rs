@@ -354,7 +354,9 @@ impl Work<'_> {
                 .map(drop),
             Chore::Backup => {
                 let file = machine.cluster.root().join(format!("backups/{name}")).display().to_string();
-                machine.keelson("backup", &[&file]).map(|_| self.acknowledge(Acknowledged::Backup(file)))
+                machine
+                    .keelson("backup", &[&file, "--no-volumes", "--unencrypted"])
+                    .map(|_| self.acknowledge(Acknowledged::Backup(file)))
             }
             Chore::LoadImage => {
                 let (archive, image) = (tempfile::NamedTempFile::new()?, format!("loaded:{name}"));

@@ -46,7 +46,7 @@ pub fn come_back_as_claims() -> Result<()> {
     create(&server, "persistentvolumeclaims", &small)?;
     create_stateful_set(&server, &pod("db", &image, "node-1"))?;
     run("echo directory >/data/mark")?;
-    keelson("backup $SAFE/plain")?;
+    keelson("backup $SAFE/plain --no-volumes --unencrypted")?;
     keelson("volume convert db")?;
     run("df -Pm /data | grep -q ' 2[0-9][0-9] ' && echo snapshot >/data/mark")?;
     // Objects from before the conversion follow the disk.
@@ -59,7 +59,7 @@ pub fn come_back_as_claims() -> Result<()> {
     server.kubectl("create poddisruptionbudget db --selector=app=db --min-available=1")?;
     server.kubectl("annotate pvc db keelson.dev/roll-back-to=s")?;
     server.kubectl(r"wait pv --all --for=jsonpath={.metadata.annotations.keelson\.dev/operation} --timeout=120s")?;
-    keelson("backup $SAFE/pending")?;
+    keelson("backup $SAFE/pending --no-volumes --unencrypted")?;
     server.kubectl("annotate pvc db keelson.dev/roll-back-to-")?;
     run("echo latest >/data/mark; sync /data/mark")?;
     keelson("down")?;
@@ -90,7 +90,7 @@ pub fn come_back_as_claims() -> Result<()> {
     // The restored cluster knows nothing of a later growth and a later snapshot.
     let wait_until_grown =
         || server.kubectl("wait pvc/db --for=jsonpath={.status.capacity.storage}=230Mi --timeout=120s");
-    keelson("backup $SAFE/last")?;
+    keelson("backup $SAFE/last --no-volumes --unencrypted")?;
     server.kubectl(r#"patch pvc db --patch={"spec":{"resources":{"requests":{"storage":"230Mi"}}}}"#)?;
     wait_until_grown()?;
     keelson("volume snapshot db --name=later")?;
@@ -123,12 +123,12 @@ pub fn come_back_as_claims() -> Result<()> {
 }
 
 pub fn outlast_an_older_backup() -> Result<()> {
-    let mut cluster = Cluster::start_after(Some("backup $SAFE/empty"))?;
+    let mut cluster = Cluster::start_after(Some("backup $SAFE/empty --no-volumes --unencrypted"))?;
     let restore = |cluster: &Cluster, name: &str| {
         cluster.keelson("down").and_then(|_| cluster.keelson(&format!("restore $SAFE/{name} --replace")))
     };
     cluster.replicate(LEFT, "on-both-nodes")?;
-    cluster.keelson("backup $SAFE/paired")?;
+    cluster.keelson("backup $SAFE/paired --no-volumes --unencrypted")?;
 
     // The standby might have newer data, so no pod starts while it is away.
     cluster.switch_off(RIGHT)?;

@@ -275,7 +275,7 @@ pub fn take_over() -> Result<()> {
 pub fn outlast_a_restore() -> Result<()> {
     let mut cluster = Cluster::start()?;
     cluster.server.shell(&in_safe(&cluster.site, "mkdir $SAFE"))?;
-    cluster.keelson("backup $SAFE/before")?;
+    cluster.keelson("backup $SAFE/before --no-volumes --unencrypted")?;
     let restore =
         |cluster: &Cluster| cluster.keelson("down").and_then(|_| cluster.keelson("restore $SAFE/before --replace"));
     let fail_over =

@@ -145,7 +145,7 @@ pub fn outlast_a_restore() -> Result<()> {
     let pair = Pair::start()?;
     let earlier = directory(&pair.server, "db")?;
     pair.server.shell(&in_safe(&pair.site, "mkdir $SAFE"))?;
-    pair.keelson("backup $SAFE/before --volumes --max-pause=5m")?;
+    pair.keelson("backup $SAFE/before --volumes --max-pause=5m --unencrypted")?;
     pair.keelson("volume move db")?;
     pair.assert_continues_on("node-1")?;
     in_pod(&pair.server, "db-0", "echo newer >/data/mark")?;
@@ -163,7 +163,7 @@ pub fn are_followed_by_a_backup() -> Result<()> {
         "pre.hook.backup.keelson.dev/command": r#"["sh", "-c", "touch /data/hooked; sleep 600"]"#,
         "pre.hook.backup.keelson.dev/timeout": "10m",
     });
-    pair.keelson("backup $SAFE/before --volumes --max-pause=5m")?;
+    pair.keelson("backup $SAFE/before --volumes --max-pause=5m --unencrypted")?;
     add_hooks(&pair.server, "db-0", hook)?;
     let backup = begin_backup(&pair.site, &pair.server, "--max-pause=5m")?;
     eventually("the hook runs", || in_pod(&pair.server, "db-0", "test -e /data/hooked"))?;

@@ -64,7 +64,7 @@ pub fn after_restores_and_damage() -> Result<()> {
     machine.up()?;
     write_with_a_new_key(&machine, "first")?;
     move_in(&machine, "earlier")?;
-    machine.keelson("backup", &[&backup])?;
+    machine.keelson("backup", &[&backup, "--no-volumes", "--unencrypted"])?;
     let change = json!({ "stringData": { "password": "after-the-backup" } });
     call(&machine, "PATCH", "/api/v1/namespaces/shop/secrets/db", Some(change))?;
     call(&machine, "DELETE", "/api/v1/namespaces/shop", None)?;

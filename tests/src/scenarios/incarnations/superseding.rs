@@ -27,7 +27,7 @@ pub fn by_a_restore() -> Result<()> {
         create_marked_secret(first, "kept")?;
         until(3, " answers", || third.keelson("status", &[]))?;
         let backup = first.cluster.root().join("all.backup").display().to_string();
-        first.keelson("backup", &[&backup])?;
+        first.keelson("backup", &[&backup, "--unencrypted"])?;
 
         // The backup knows neither the worker nor its pod.
         worker.join(second, "worker")?;
@@ -143,7 +143,7 @@ fn trial(fleet: &Fleet, real: &Machine, machine: &Machine, backup: &str) -> Resu
     assert_eq!(machine.cluster.processes()?, ["apiserver", "raftstore-member-1", "supervisor"]);
     assert_eq!(call(machine, "GET", &format!("{SECRETS}/kept"), None)?["data"]["password"], MARKED);
     refused(machine.keelson("token", &["create"]), "is a trial");
-    refused(machine.keelson("backup", &[&format!("{backup}.2")]), "is a trial");
+    refused(machine.keelson("backup", &[&format!("{backup}.2"), "--unencrypted"]), "is a trial");
 
     // Nothing gets out, and only this machine gets in, with the trial's own credentials.
     let listener = fleet.on_the_wire(|| Ok(std::net::TcpListener::bind((crate::harness::WIRE, 0))?))?;

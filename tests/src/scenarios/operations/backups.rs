@@ -22,16 +22,20 @@ pub fn restored_on_a_bare_machine() -> Result<()> {
     fs::write(&right, "open sesame\n")?;
     fs::write(&wrong, "open barley\n")?;
     assert_refused(lost.keelson("images", &["load", &right]), "no whole tar");
-    lost.keelson("backup", &[&shelf, "--every=1s", "--keep=2"])?;
+    lost.keelson("backup", &[&shelf, "--every=1s", "--keep=2", "--unencrypted"])?;
     lost.keelson("backup", &[&file, "--passphrase-file", &right])?;
-    assert_refused(lost.keelson("backup", &[&file]), "exists already");
+    assert_refused(lost.keelson("backup", &[&file, "--unencrypted"]), "exists already");
     assert_refused(lost.keelson("restore", &[&file]), "there is a cluster");
     lost.within(|| run("mount", &["--mkdir", "-t", "tmpfs", "-o", "size=4k", "none", &full], None))?;
-    assert_refused(lost.keelson("backup", &[&format!("{full}/all.backup")]), "make room");
+    assert_refused(lost.keelson("backup", &[&format!("{full}/all.backup"), "--unencrypted"]), "make room");
     assert_eq!(lost.within(|| Ok(fs::read_dir(&full)?.count()))?, 0, "no half of a backup stays");
     eventually("automatic backups replace the oldest", || {
         let shown = lost.keelson("backup", &[])?;
-        if shown.matches("Z.backup").count() == 2 && !shown.contains("_00000001_") { Ok(()) } else { Err(shown.into()) }
+        if shown.matches("Z.volumes.backup").count() == 2 && !shown.contains("_00000001_") {
+            Ok(())
+        } else {
+            Err(shown.into())
+        }
     })?;
     lost.power_cut()?;
 
@@ -56,6 +60,6 @@ pub fn restored_on_a_bare_machine() -> Result<()> {
     eventually("the pod is reached", || bare.within(|| lost.cluster.kubectl()?.run("exec steady -- true")))?;
     assert_eq!(fs::read(path(&bare, "etc/keelson/pki/sa.key"))?, fs::read(path(&lost, "etc/keelson/pki/sa.key"))?);
     assert_eq!(call(&bare, "GET", &format!("{SECRETS}/kept"), None)?["data"]["password"], MARKED);
-    assert!(bare.keelson("backup", &[])?.contains("No automatic backups"));
+    assert!(bare.keelson("backup", &[])?.contains("Every 1s with volumes"), "the schedule is restored too");
     Ok(())
 }

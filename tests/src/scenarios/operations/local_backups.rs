@@ -109,7 +109,7 @@ fn none_is_taken_of_heartbeats(machine: &Machine) -> Result<()> {
 fn a_bad_one_is_shown_and_displaces_nothing(machine: &Machine) -> Result<()> {
     let (key, by_hand) = (path(machine, "etc/keelson/pki/sa.pub"), path(machine, "by-hand.backup"));
     let shelf = path(machine, "shelf");
-    machine.keelson("backup", &[&shelf, "--every=2s", "--keep=1"])?;
+    machine.keelson("backup", &[&shelf, "--every=2s", "--keep=1", "--unencrypted"])?;
     let right = fs::read(&key)?;
     fs::write(&key, rcgen::KeyPair::generate()?.public_key_pem())?;
     for kind in ["local", "scheduled"] {
@@ -118,11 +118,11 @@ fn a_bad_one_is_shown_and_displaces_nothing(machine: &Machine) -> Result<()> {
         let why = machine.keelson("why", &[])?;
         assert!(why.contains(&format!("the {kind} backups of node/node-1 (the last good one is")), "{why}");
     }
-    assert_refused(machine.keelson("backup", &[&by_hand]), "is saved, and does not verify: sa.pub");
+    assert_refused(machine.keelson("backup", &[&by_hand, "--unencrypted"]), "is saved, and does not verify: sa.pub");
     assert_refused(machine.keelson("backup", &["verify", &by_hand]), "sa.pub");
-    let scheduled = fs::read_dir(&shelf)?.map(|entry| Ok(entry?.path().display().to_string()));
-    for file in scheduled.chain(local_backups(machine)?.into_iter().map(Result::Ok)) {
-        machine.keelson("backup", &["verify", &file?])?;
+    let scheduled = machine.shell(&format!("ls {shelf}/*.backup"))?;
+    for file in scheduled.lines().map(str::to_owned).chain(local_backups(machine)?) {
+        machine.keelson("backup", &["verify", &file])?;
     }
     fs::write(&key, right)?;
     machine.keelson("backup", &["--off"])?;
@@ -181,7 +181,7 @@ pub fn on_a_bad_disk() -> Result<()> {
     let (shelf, extracted) = (format!("{directory}/scheduled"), path(&machine, "extracted"));
     machine.keelson("backup", &["verify", &before[0], "--extract", &extracted])?;
     machine.shell(&format!("cmp {extracted}/etc/keelson/pki/ca.key {}", path(&machine, "etc/keelson/pki/ca.key")))?;
-    machine.keelson("backup", &[&shelf, "--every=6h"])?;
+    machine.keelson("backup", &[&shelf, "--every=6h", "--unencrypted"])?;
     machine.within(|| {
         drop(disk);
         Ok(())

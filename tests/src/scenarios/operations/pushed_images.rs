@@ -56,7 +56,7 @@ pub fn run_everywhere() -> Result<()> {
     assert_eq!(outcome(&server, "default", FIRST, APP, "Never")?, "two");
 
     let backup = path(&server, "all.backup");
-    server.keelson("backup", &[&backup, "--volumes"])?;
+    server.keelson("backup", &[&backup, "--volumes", "--unencrypted"])?;
     assert!(server.keelson("backup", &["verify", &backup])?.contains(OWN));
     gamma.power_cut()?;
     server.power_cut()?;

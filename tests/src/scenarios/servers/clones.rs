@@ -103,7 +103,7 @@ pub fn among_servers() -> Result<()> {
 
         // A restored server is no clone of the one whose name it has.
         let backup = second.cluster.root().join("all.backup").display().to_string();
-        second.keelson("backup", &[&backup])?;
+        second.keelson("backup", &[&backup, "--unencrypted"])?;
         clone.keelson("restore", &[&backup, "--force"])?;
         is_ready(clone, "beta", clone)
     })

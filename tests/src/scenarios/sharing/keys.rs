@@ -123,8 +123,12 @@ fn turned_on_and_rotated_on_two_servers() -> Result<()> {
 fn a_lone_survivor_saves_only_when_told_to(survivor: &Machine, lost: &Machine) -> Result<()> {
     lost.suspend("raftstore")?;
     let file = survivor.cluster.root().join("survivor.backup").display().to_string();
-    assert_refused(survivor.keelson("backup", &[&file]), "--allow-stale");
-    assert!(survivor.keelson("backup", &[&file, "--allow-stale"])?.contains("may lack acknowledged writes"));
+    assert_refused(survivor.keelson("backup", &[&file, "--unencrypted"]), "--allow-stale");
+    assert!(
+        survivor
+            .keelson("backup", &[&file, "--allow-stale", "--unencrypted"])?
+            .contains("may lack acknowledged writes")
+    );
     assert_refused(survivor.keelson("backup", &["verify", &file]), "is whole, but it may be stale");
     lost.resume()
 }

@@ -130,7 +130,7 @@ fn volumes_are_moved_and_backed_up(server: &Machine) -> Result<()> {
         server.keelson("volume", &["move", "data", "--to", node])?;
     }
     let [backup, restored] = ["backup", "restored"].map(|name| server.cluster.root().join(name).display().to_string());
-    server.keelson("backup", &[&backup, "--volumes"])?;
+    server.keelson("backup", &[&backup, "--volumes", "--unencrypted"])?;
     server.keelson("restore", &[&backup, "--claim=default/data", "--to", &restored])?;
     server.shell(&format!("grep -q {WORD} {restored}/volume/index.html")).map(drop)
 }

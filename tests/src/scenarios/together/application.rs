@@ -32,7 +32,7 @@ pub fn deploy(server: &Machine, features: &Features) -> Result<()> {
     eventually("the table exists", || sql(server, "create table if not exists rows (id text primary key)"))?;
     if features.schedules {
         let directory = server.cluster.root().join("scheduled").display().to_string();
-        server.keelson("backup", &[&directory, "--volumes", "--every=1m", "--keep=2"])?;
+        server.keelson("backup", &[&directory, "--volumes", "--every=1m", "--keep=2", "--unencrypted"])?;
     }
     Ok(())
 }

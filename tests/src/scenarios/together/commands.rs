@@ -118,7 +118,7 @@ fn replace_worker(site: &mut Site, _: u16) -> Result<Claim> {
 fn back_up(site: &mut Site, number: u16) -> Result<Claim> {
     let (directory, newest) = (tempfile::tempdir()?, site.clients.acknowledged().pop().ok_or("there is no row")?.id);
     let path = directory.path().display().to_string();
-    site.keelson(&format!("backup {path}/{number}.backup --volumes"))?;
+    site.keelson(&format!("backup {path}/{number}.backup --volumes --unencrypted"))?;
     Ok(Box::new(move |site| {
         site.keelson(&format!("restore {path}/{number}.backup --claim default/db --to {path}/files"))?;
         let found = site.server().shell(&format!("grep -rqaF {newest} {path}/files"));

@@ -19,9 +19,9 @@ use keelson_cli::{Error, Result};
 use keelson_supervisor::cluster::Layout;
 
 use crate::objects::Objects;
+use crate::schedule::Lock;
 use crate::source::Source;
 use crate::volumes::{Contents, Record};
-use crate::workspace;
 use target::Target;
 
 pub use options::Options;
@@ -37,7 +37,7 @@ pub async fn restore(layout: &Layout, source: &Source, options: &Options, succee
     }
     let mut target = Target::connect(layout, &objects, &source.name, options).await?;
     // The schedule must not delete this backup meanwhile.
-    let _alone = workspace::lock(layout)?;
+    let _alone = Lock::acquire(layout).await?;
     match (record, &options.namespace) {
         (Some(record), _) => claim::restore(&target, &backup, record).await,
         (_, Some(name)) => namespace::restore(&target, &backup, &contents, name).await,

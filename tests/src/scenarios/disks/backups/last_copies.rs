@@ -24,7 +24,7 @@ pub fn outlast_a_schedule() -> Result<()> {
     keelson("restore $SAFE --at=now --namespace=shop")?;
     let data = directory(&server, "data --namespace=shop")?;
     assert_eq!(shell(&format!("cat {data}/rows; head -c 100k /dev/urandom >{data}/photo"))?, "earlier\n");
-    assert_says(&keelson("backup $SAFE --every=24h --keep=1 --volumes")?, "does not expire: it is of another cluster");
+    assert_says(&keelson("backup $SAFE --every=24h --keep=1")?, "does not expire: it is of another cluster");
     assert_fails(keelson("restore $SAFE --at=now --volumes"), "more than one cluster");
     let shown: Value = serde_json::from_str(&plain("volumes --output=json")?)?;
     assert!(shown["claims"][0]["readBack"].is_string(), "{shown}");
@@ -73,13 +73,13 @@ pub fn are_told_from_leftovers() -> Result<()> {
     }
     create_claim_on(&server, "db", "first")?;
     in_volume("echo january >f")?;
-    keelson("backup $SAFE/january --volumes")?;
+    keelson("backup $SAFE/january --volumes --unencrypted")?;
     first.power_cut()?;
     keelson("restore $SAFE/january --volumes --move=first=second")?;
     site.fleet.boot(&mut first)?;
     start(&first, "up")?;
     in_volume("echo june >f")?;
-    keelson("backup $SAFE/june --volumes")?;
+    keelson("backup $SAFE/june --volumes --unencrypted")?;
     second.power_cut()?;
     assert_says(&keelson("restore $SAFE/june --volumes --move=second=first")?, "is kept as the retired copy");
     assert_eq!(in_volume("cat f ../.retired/*/f")?, "june\njanuary\n");

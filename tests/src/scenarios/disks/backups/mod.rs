@@ -1,6 +1,7 @@
 //! Backups with volumes.
 
 pub mod last_copies;
+pub mod of_the_cluster;
 pub mod pauses;
 pub mod postgres;
 pub mod restores;
@@ -32,7 +33,7 @@ pub(super) fn keelson(site: &Site, machine: &Machine, words: &str) -> Result<Str
 
 /// Starts a backup with volumes into a new file.
 pub(super) fn begin_backup(site: &Site, server: &Machine, flags: &str) -> Result<Background> {
-    let line = format!("exec {}", command(site, server, &format!("backup $SAFE/$$ --volumes {flags}"))?);
+    let line = format!("exec {}", command(site, server, &format!("backup $SAFE/$$ --volumes {flags} --unencrypted"))?);
     server.within(|| Background::start("sh", &["-c", &line]))
 }
 

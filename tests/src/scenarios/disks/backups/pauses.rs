@@ -85,9 +85,9 @@ fn hooks_run(site: &Site, server: &Machine) -> Result<()> {
     let dump = |test: &str| server.shell(&format!("test {test} {data}/dump"));
     in_pod(server, "db", "touch /data/then")?;
     add_hooks(server, "db", annotations)?;
-    keelson(site, server, "backup $SAFE/live --volumes --max-pause=0")?;
+    keelson(site, server, "backup $SAFE/live --volumes --max-pause=0 --unencrypted")?;
     assert_says(&keelson(site, server, "restore $SAFE/live --claim=default/db --to=$SAFE/out")?, "not of one instant");
-    assert_says(&keelson(site, server, "backup $SAFE/hooked --volumes --max-pause=5m")?, "with a pause");
+    assert_says(&keelson(site, server, "backup $SAFE/hooked --volumes --max-pause=5m --unencrypted")?, "with a pause");
     dump("! -e")?;
     assert_says(
         &keelson(site, server, "restore $SAFE/hooked --claim=default/db --to=$SAFE/files --path=dump")?,
@@ -95,7 +95,10 @@ fn hooks_run(site: &Site, server: &Machine) -> Result<()> {
     );
 
     in_pod(server, "db", "echo exit 3 >/data/then")?;
-    assert_fails(keelson(site, server, "backup $SAFE/failed --volumes"), "the pre hook of pod db failed: exit code 3");
+    assert_fails(
+        keelson(site, server, "backup $SAFE/failed --volumes --unencrypted"),
+        "the pre hook of pod db failed: exit code 3",
+    );
     dump("! -e")?;
     assert_fails(keelson(site, server, "restore $SAFE/failed --claim=default/db --as=x"), "--allow-partial");
 

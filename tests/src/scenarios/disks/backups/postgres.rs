@@ -47,7 +47,7 @@ pub fn with_hooks() -> Result<()> {
     pod["spec"]["volumes"][0]["persistentVolumeClaim"]["claimName"] = "copy".into();
     for round in seeds()? {
         let rows = original.rows_under_load()?;
-        let said = keelson(&site, &server, &format!("backup $SAFE/{round} --volumes --max-pause=1m"))?;
+        let said = keelson(&site, &server, &format!("backup $SAFE/{round} --volumes --max-pause=1m --unencrypted"))?;
         keelson(&site, &server, &format!("restore $SAFE/{round} --claim=default/db --as=copy"))?;
         create(&server, "pods", &pod)?;
         let copy = Database { server: &server, pod: "copy" };
@@ -93,7 +93,8 @@ fn one(site: &Site, image: &str, seed: u64) -> Result<()> {
     // The newest whole backup, and the rows that were acknowledged before it began.
     let mut rows = server.database().rows_under_load()?;
     let started = Instant::now();
-    let first = keelson(site, &server.machine, "backup $SAFE --every=24h --keep=2 --volumes --max-pause=1m")?;
+    let first =
+        keelson(site, &server.machine, "backup $SAFE --every=24h --keep=2 --volumes --max-pause=1m --unencrypted")?;
     let (mut newest, usual) = (server.newest_whole()?, started.elapsed());
     let mut faults = vec![Some(FAULTS[seed as usize % 5]), Some(FAULTS[random.random_range(0..5)])];
     faults.insert(random.random_range(1..3), None);

@@ -23,11 +23,14 @@ pub fn on_fewer_machines() -> Result<()> {
         &site,
         &format!("mkdir $SAFE; echo sesame >$SAFE/word; echo kept >{}/f", directory(&server, "notes")?),
     ))?;
-    assert_says(&keelson(&site, &server, "backup $SAFE/objects")?, "3 volume(s) is left out");
+    assert_says(
+        &keelson(&site, &server, "backup $SAFE/objects --no-volumes --unencrypted")?,
+        "3 volume(s) is left out",
+    );
 
     let before: u64 = in_pod(&server, "db", "wc -c </log/count")?.parse()?;
     let backup = "$SAFE/all --passphrase-file=$SAFE/word";
-    keelson(&site, &server, &format!("backup {backup} --volumes --max-pause=5m"))?;
+    keelson(&site, &server, &format!("backup {backup} --max-pause=5m"))?;
     let shown = eventually("the node has measured", || {
         let shown: Value = serde_json::from_str(&keelson(&site, &server, "volumes --output=json")?)?;
         Ok(Some(shown["claims"][0].clone())
@@ -86,7 +89,10 @@ pub fn in_parts() -> Result<()> {
         apply_as_helm(&site, &server, object, "v1")?;
     }
     in_pod(&server, "db", "mkdir /data/a; echo then >/data/a/f")?;
-    assert_says(&keelson("backup $SAFE/one --volumes --max-pause=5m")?, "1 volume(s) is left out: they have opted out");
+    assert_says(
+        &keelson("backup $SAFE/one --volumes --max-pause=5m --unencrypted")?,
+        "1 volume(s) is left out: they have opted out",
+    );
     in_pod(&server, "db", "echo now >/data/a/f")?;
 
     assert_fails(keelson("restore $SAFE/one --namespace=default"), "the namespace default exists");

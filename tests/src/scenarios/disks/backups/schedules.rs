@@ -15,8 +15,8 @@ pub fn partial_backups_push_out_no_whole_one() -> Result<()> {
         create_claim_on(&server, claim, node)?;
         shell(&format!("echo {claim} >{}/f", directory(&server, claim)?))?;
     }
-    keelson("backup $SAFE --every=24h --keep=1 --volumes")?;
-    keelson("backup $SAFE/by-hand --volumes")?;
+    keelson("backup $SAFE --every=24h --keep=1 --volumes --unencrypted")?;
+    keelson("backup $SAFE/by-hand --volumes --unencrypted")?;
 
     worker.power_cut()?;
     for _ in 0..2 {

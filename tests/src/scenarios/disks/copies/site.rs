@@ -47,7 +47,7 @@ impl Site {
         server.shell(&in_safe(&wire, "mkdir $SAFE"))?;
         let mut site = Site { server, server_disk, workers, ledger: Ledger::default(), backups: 0, wire };
         site.write_row()?;
-        site.back_up("").map(|()| site)
+        site.back_up("--no-volumes").map(|()| site)
     }
 
     pub fn keelson(&self, words: &str) -> Result<String> {
@@ -96,7 +96,7 @@ impl Site {
     }
 
     pub fn back_up(&mut self, options: &str) -> Result<()> {
-        self.keelson(&format!("backup $SAFE/{} {options}", self.backups))?;
+        self.keelson(&format!("backup $SAFE/{} {options} --unencrypted", self.backups))?;
         self.backups += 1;
         Ok(())
     }

@@ -85,7 +85,7 @@ impl Step {
         match self {
             Step::Pair => pair(site),
             Step::Unpair => site.server.kubectl("annotate pvc db keelson.dev/standby-").map(drop),
-            Step::BackUp => site.back_up(""),
+            Step::BackUp => site.back_up("--no-volumes"),
             Step::Restore(backup) => restore(site, backup),
             Step::Move => move_away(site, home),
             Step::MoveToDamage => {
@@ -232,7 +232,7 @@ fn delete_and_restore(site: &mut Site) -> Result<()> {
     let name = volume(&site.server)?["metadata"]["name"].take();
     let name = name.as_str().ok_or("the volume has no name")?;
     site.server.kubectl(&format!("annotate pv {name} keelson.dev/keep-deleted-"))?;
-    site.back_up("--volumes")?;
+    site.back_up("")?;
     site.write_row()?;
     delete_claim(site)?;
     site.server.kubectl(&format!("wait pv {name} --for=delete --timeout=120s"))?;

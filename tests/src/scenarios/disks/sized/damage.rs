@@ -21,7 +21,7 @@ pub fn is_shown_and_restored() -> Result<()> {
         server.run(name, "yes rows | head -c 50000000 >/data/f")?;
     }
     server.keelson("volume snapshot db --name=s")?;
-    server.keelson("backup $SAFE/one --volumes --max-pause=5m")?;
+    server.keelson("backup $SAFE/one --volumes --max-pause=5m --unencrypted")?;
 
     // This leaves 20 MB above the node's reserve of 17 %.
     shell(&format!("fallocate -l $(($(stat -fc '(%a - %b * 17 / 100) * %S' .) - 20000000)) {root}/filler"))?;

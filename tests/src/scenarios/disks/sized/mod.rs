@@ -142,7 +142,10 @@ pub fn are_converted_moved_and_restored() -> Result<()> {
     assert_eq!(server.run("clone", facts)?, before);
 
     server.machine.shell(&in_safe(&server.site, "mkdir $SAFE"))?;
-    assert_says(&server.keelson("backup $SAFE/one --volumes --max-pause=5m")?, "of one instant, with a pause");
+    assert_says(
+        &server.keelson("backup $SAFE/one --volumes --max-pause=5m --unencrypted")?,
+        "of one instant, with a pause",
+    );
     server.keelson("restore $SAFE/one --claim=default/db --as=restored")?;
     server.pod("restored")?;
     assert_eq!(server.run("restored", facts)?, before);
@@ -195,7 +198,7 @@ fn use_block_devices(server: &Server) -> Result<()> {
     assert_eq!([read("raw")?, read("copy")?], ["two 16", "one 8"]);
 
     server.machine.shell(&in_safe(&server.site, "mkdir $SAFE"))?;
-    server.keelson("backup $SAFE/one --volumes --max-pause=5m")?;
+    server.keelson("backup $SAFE/one --volumes --max-pause=5m --unencrypted")?;
     server.keelson("restore $SAFE/one --claim=default/raw --as=restored")?;
     create_pod("restored")?;
     server.keelson("down")?;

@@ -94,7 +94,9 @@ impl Site {
             }
             Operation::Backup(number) => {
                 let (machine, file) = (&self.machines[number], new_file(&self.machines[number]));
-                let moment = self.ledger.around(|| machine.keelson("backup", &[&file]).map(drop))?;
+                let moment = self
+                    .ledger
+                    .around(|| machine.keelson("backup", &[&file, "--no-volumes", "--unencrypted"]).map(drop))?;
                 self.backups.push((file, moment));
             }
             Operation::Restore { backup, onto } => self.restore(backup, onto, model)?,
