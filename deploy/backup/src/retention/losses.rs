@@ -1,6 +1,7 @@
 //! Finds the copies from before a volume lost most of its data, which stay beyond the rules. Pure.
 //!
-//! An emptied volume has the lineage that it had, so only its size shows the loss.
+//! An emptied volume has the lineage that it had, so only its size shows the loss. A copy of another lineage stays as one of the
+//! [last copies](super::last_copies).
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -21,7 +22,7 @@ pub fn before_losses(earlier: &[&Summary], new: &Summary) -> Vec<String> {
         let is_recorded = |copy: &&SavedCopy| recorded.contains(&copy.snapshot);
         let mut held = Vec::from_iter(copies.iter().copied().filter(is_recorded));
         let since_last_loss = &copies[copies.iter().rposition(is_recorded).map_or(0, |index| index + 1)..];
-        held.extend(present.get(claim).and_then(|now| last_before_loss(since_last_loss, now.bytes)));
+        held.extend(present.get(claim).and_then(|now| last_before_loss(since_last_loss, now)));
 
         let recent = held.split_off(held.len().saturating_sub(RECENT_LOSSES));
         let largest = held.into_iter().max_by_key(|copy| copy.bytes);
@@ -35,7 +36,8 @@ fn whole_copies(backup: &Summary) -> impl Iterator<Item = (&str, &SavedCopy)> {
 }
 
 /// Returns the last copy that had nearly all of the most data, if less than half of that is left. The loss may span several backups.
-fn last_before_loss<'a>(copies: &[&'a SavedCopy], bytes_left: u64) -> Option<&'a SavedCopy> {
-    let most = copies.iter().map(|copy| copy.bytes).max().filter(|most| bytes_left < most.div_ceil(2))?;
-    copies.iter().copied().rfind(|copy| copy.bytes >= most - most / 10)
+fn last_before_loss<'a>(copies: &[&'a SavedCopy], now: &SavedCopy) -> Option<&'a SavedCopy> {
+    let mut continued = copies.iter().copied().filter(|copy| now.lineage.continues(&copy.lineage));
+    let most = continued.clone().map(|copy| copy.bytes).max().filter(|most| now.bytes < most.div_ceil(2))?;
+    continued.rfind(|copy| copy.bytes >= most - most / 10)
 }

@@ -34,7 +34,7 @@ use crate::harness::{
 pub(super) use database::Database;
 pub(super) use failover::{cut_off, reconnect};
 
-pub const SCENARIOS: [Scenario<World>; 52] = [
+pub const SCENARIOS: [Scenario<World>; 53] = [
     Scenario::apart("fast-failover", failover::fencing::stops_a_pod_before_it_is_replaced),
     Scenario::apart("fast-failover-paused", failover::fencing::refuses_a_pod_that_outlives_its_lease).slow(),
     Scenario::apart("fast-failover-restarts", failover::fencing::stops_pods_only_without_a_majority).slow(),
@@ -75,6 +75,7 @@ pub const SCENARIOS: [Scenario<World>; 52] = [
     Scenario::apart("sized-overbooking", sized::room::is_not_overbooked).slow(),
     Scenario::apart("sized-short-disk", sized::room::is_made_in_order).slow(),
     Scenario::apart("retired-copies", retired::come_back_as_claims),
+    Scenario::apart("copies-and-backup-servers", copies::outlast_the_server_of_their_backups).slow(),
     Scenario::apart("copies-after-a-restore", copies::outlast_a_restore_from_before_the_pair).slow(),
     Scenario::apart("copies-after-a-move", copies::outlast_a_restore_from_before_a_move).slow(),
     Scenario::apart("copies-on-older-disks", copies::outlast_older_disks).slow(),

@@ -82,6 +82,12 @@ pub fn outlast_a_deletion_beside_a_standby() -> Result<()> {
     Ok(())
 }
 
+/// The schedule goes on whichever server has taken its backups, and the standby keeps up.
+pub fn outlast_the_server_of_their_backups() -> Result<()> {
+    assert!(play(&[Step::ReplaceBackupServer, Step::Pair, Step::LoseBackupServer])?.is_empty());
+    Ok(())
+}
+
 /// `PLAY` has the steps of a failed sequence, as that prints them, and takes the place of the seeds.
 pub fn seeded() -> Result<()> {
     if let Ok(steps) = std::env::var("PLAY") {

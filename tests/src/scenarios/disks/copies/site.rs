@@ -18,6 +18,7 @@ pub struct Site {
     pub ledger: Ledger,
     /// The number of the cluster's backups. The first one is from before the volume had a standby.
     pub backups: usize,
+    added_servers: usize,
     wire: super::super::Site,
 }
 
@@ -45,13 +46,45 @@ impl Site {
         pod["spec"]["containers"][0]["command"][2] = "trap exit TERM; touch /data/rows; sleep 1d & wait".into();
         create_stateful_set(&server, &pod)?;
         server.shell(&in_safe(&wire, "mkdir $SAFE"))?;
-        let mut site = Site { server, server_disk, workers, ledger: Ledger::default(), backups: 0, wire };
+        let mut site =
+            Site { server, server_disk, workers, ledger: Ledger::default(), backups: 0, added_servers: 0, wire };
         site.write_row()?;
         site.back_up("--no-volumes").map(|()| site)
     }
 
     pub fn keelson(&self, words: &str) -> Result<String> {
-        keelson(&self.wire, &self.server, words)
+        self.keelson_on(&self.server, words)
+    }
+
+    pub fn keelson_on(&self, machine: &Machine, words: &str) -> Result<String> {
+        keelson(&self.wire, machine, words)
+    }
+
+    /// Joins a server that gets no pods, and returns it with its name.
+    pub fn add_server(&mut self) -> Result<(String, Machine)> {
+        self.added_servers += 1;
+        let name = format!("server-{}", self.added_servers);
+        let machine = self.wire.fleet.machine(&name)?;
+        start(&machine, &self.server.invitation("server")?)?;
+        self.server.kubectl(&format!("cordon {name}"))?;
+        Ok((name, machine))
+    }
+
+    /// Cuts the server's power, and starts it again with an empty disk.
+    pub fn lose_server(&mut self) -> Result<()> {
+        self.server.within(|| self.server_disk.cut())?;
+        self.server.power_cut()?;
+        self.wire.fleet.boot(&mut self.server)?;
+        self.server_disk = new_disk(&self.server, FileSystem::Ext4, true)?;
+        Ok(())
+    }
+
+    /// Fails unless the newest scheduled backup has the rows that the pod has.
+    pub fn check_newest_backup(&self) -> Result<()> {
+        self.server.shell(&in_safe(&self.wire, "rm -rf $SAFE/files"))?;
+        self.keelson("restore $SAFE/scheduled --at=now --claim=default/db --to=$SAFE/files")?;
+        let saved = self.server.shell(&in_safe(&self.wire, "cat $SAFE/files/volume/rows"))?;
+        require(saved.trim() == self.in_pod("cat /data/rows")?, format!("the backup has {saved}"))
     }
 
     /// Returns what `keelson why` says about the claim, as one line.

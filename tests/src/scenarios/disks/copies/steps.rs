@@ -48,10 +48,14 @@ pub enum Step {
     DeleteAndRestore,
     /// The other machine is removed, wiped and joined again, unless `keelson node remove` refuses.
     ReplaceOther,
+    /// The server that takes the scheduled backups is lost with its disk, and a bare machine is restored from the newest one.
+    LoseBackupServer,
+    /// A second server joins and takes the scheduled backups, and is then removed.
+    ReplaceBackupServer,
 }
 
 impl Step {
-    pub fn all(chance: &mut impl RngExt) -> [Step; 22] {
+    pub fn all(chance: &mut impl RngExt) -> [Step; 24] {
         use Step::*;
         let backup = chance.random_range(0..12);
         [
@@ -77,6 +81,8 @@ impl Step {
             DeleteAndUndelete,
             DeleteAndRestore,
             ReplaceOther,
+            LoseBackupServer,
+            ReplaceBackupServer,
         ]
     }
 
@@ -115,6 +121,8 @@ impl Step {
             Step::OlderServer => site.rewind_server(|site| fail_over(site, home)).and_then(|()| site.switch_on(home)),
             Step::DeleteAndRestore => delete_and_restore(site),
             Step::ReplaceOther => replace(site, 1 - home),
+            Step::LoseBackupServer => lose_backup_server(site),
+            Step::ReplaceBackupServer => replace_backup_server(site),
             Step::DeleteAndUndelete => {
                 delete_claim(site)?;
                 site.keelson("undelete pvc/db")?;
@@ -132,6 +140,27 @@ fn pair(site: &mut Site) -> Result<()> {
 fn restore(site: &mut Site, backup: usize) -> Result<()> {
     site.keelson("down")?;
     site.keelson(&format!("restore $SAFE/{} --replace", backup % site.backups)).map(drop)
+}
+
+const SCHEDULE: &str = "backup $SAFE/scheduled --every=24h --unencrypted";
+
+fn lose_backup_server(site: &mut Site) -> Result<()> {
+    site.keelson(SCHEDULE)?;
+    site.write_row()?;
+    site.lose_server()?;
+    site.keelson("restore $SAFE/scheduled --at=now")?;
+    site.write_row()?;
+    site.keelson("backup --now")?;
+    site.check_newest_backup()
+}
+
+fn replace_backup_server(site: &mut Site) -> Result<()> {
+    let (name, second) = site.add_server()?;
+    site.keelson_on(&second, SCHEDULE)?;
+    site.write_row()?;
+    site.keelson(&format!("node remove {name}"))?;
+    second.keelson("down", &["--purge", "--yes"])?;
+    eventually("the first server has taken a backup by itself", || site.check_newest_backup())
 }
 
 fn move_away(site: &Site, home: usize) -> Result<()> {
