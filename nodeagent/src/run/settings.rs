@@ -148,6 +148,7 @@ pub fn describe_node(
             (keelson_images::protocol::CAPABLE.to_owned(), "true".to_owned()),
             (keelson_volume::standby::CAPABLE.to_owned(), "true".to_owned()),
             (keelson_fencing::CAPABLE.to_owned(), fencing_capability(options)?.to_owned()),
+            (keelson_copier::COPIES_PATHS.to_owned(), "true".to_owned()),
             (CONFIRMS.to_owned(), "true".to_owned()),
             (keelson_questions::findings::AGENT_SETTINGS.to_owned(), super::published::settings(options)),
             (ATTACHED_BY_CONTROLLER.to_owned(), "true".to_owned()),

@@ -14,6 +14,7 @@ use crate::freezer::{Freezer, while_frozen};
 #[derive(Serialize, Deserialize)]
 pub enum Request {
     /// Reserves the pods of these volumes for this backup, and runs their pre hooks. Returns whether a hook has run.
+    /// A hand-made volume is given by its absolute path, and any other by its name.
     Begin(Vec<String>),
     /// Reserves the pods of these volumes without running hooks, for a snapshot.
     Hold(Vec<String>),

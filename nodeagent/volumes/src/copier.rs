@@ -14,7 +14,7 @@ use crate::kernel::yielding;
 use crate::link::Link;
 use crate::repository::{self, Snapshot};
 use crate::sized::{Images, Pool, snapshots};
-use crate::{backup, moves, restore, standby};
+use crate::{backup, hand_made, moves, restore, standby};
 
 /// Returns `None` if the arguments ask for an agent.
 pub fn if_asked() -> Option<ExitCode> {
@@ -74,6 +74,17 @@ fn run(job: Job, images: &Images, link: &Arc<Link>, agent: &UnixStream) -> io::R
             // There is no agent when files are extracted on a server.
             let _ = ask::<()>(agent, &Request::Restored);
             if options.is_some() { json!(restored) } else { json!(restored.is_new) }
+        }
+        Job::InspectPath { path } => json!(hand_made::inspect(&images.pool, &path)?),
+        Job::RestorePath { key, snapshot, path, uid, skips_damage } => {
+            let open = || Snapshot::open(link, &key, &snapshot);
+            let restored = yielding(|| hand_made::restore(&images.pool, open, &path, &uid, skips_damage))?;
+            ask::<()>(agent, &Request::Restored)?;
+            json!(restored)
+        }
+        Job::ReleasePath { uid } => {
+            hand_made::awaited::end(folder, &uid)?;
+            json!(ask::<()>(agent, &Request::Restored)?)
         }
         Job::Verify { key, snapshot, path } => {
             json!(yielding(|| repository::survey(|| Snapshot::open(link, &key, &snapshot), &path))?)

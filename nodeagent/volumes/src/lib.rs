@@ -13,6 +13,7 @@ mod create;
 mod entry;
 mod extents;
 pub mod freezer;
+pub mod hand_made;
 mod image_files;
 mod inventory;
 pub mod kernel;

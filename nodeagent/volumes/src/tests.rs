@@ -139,7 +139,7 @@ impl Folder {
             std::thread::yield_now();
         }
         let (volumes, mut meanwhile) =
-            (vec![Source { name: "v".into(), key: key(), tag: tag.into() }], Some(meanwhile));
+            (vec![Source { name: "v".into(), path: None, key: key(), tag: tag.into() }], Some(meanwhile));
         let copies = self.run(Job::BackUp { volumes, max_pause }, |request| {
             let is_time = matches!(request, Request::Write(file) if file.kind == Kind::Index);
             meanwhile.take_if(|_| is_time).into_iter().for_each(|change| change());
@@ -360,7 +360,7 @@ fn damage_in_a_block_volume_costs_one_chunk() {
 fn a_hook_adds_to_the_pause() {
     let folder = Folder::with("echo 'echo dump >v/dump' >../hook");
     folder.run(Job::Prepare { key: key(), password: "word".into() }, |_| true).unwrap();
-    let volumes = vec![Source { name: "v".into(), key: key(), tag: "1".into() }];
+    let volumes = vec![Source { name: "v".into(), path: None, key: key(), tag: "1".into() }];
     let mut passes = 0;
     let copies = folder.run(Job::BackUp { volumes, max_pause: Duration::from_secs(600) }, |request| {
         // The volume changes during the passes before and after the hook.

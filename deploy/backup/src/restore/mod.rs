@@ -3,6 +3,7 @@
 //! Everything is made ready in a directory beside its place, and `cluster.json` is written last: until then there is no cluster,
 //! and the command can be typed again.
 
+mod awaited_paths;
 mod fit;
 mod parts;
 mod put_back;
@@ -184,6 +185,9 @@ async fn restore_cluster(layout: &Layout, source: &Source, options: &RestoreOpti
     incarnation::append(layout, Vec::new())?;
     if !cluster.is_trial {
         keelson_config::drop_outdated_keys(layout, &backed_up, &cluster)?;
+    }
+    if !cluster.is_trial {
+        awaited_paths::mark(layout, &cluster, &volumes)?;
     }
     if cluster.is_trial || !volumes.has_data() {
         volumes.left_out.iter().for_each(output::warn);

@@ -3,10 +3,12 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::{Namespace, PersistentVolume, PersistentVolumeClaim, Pod};
+use k8s_openapi::api::core::v1::{Namespace, Node, PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use keelson_client::annotation;
+use keelson_client::local_volumes::node_of;
 use keelson_client::storage::{claim_behind, claim_of};
+use keelson_copier::COPIES_PATHS;
 use keelson_formats::durations;
 use keelson_objects::storage::PROVISIONED_BY;
 use keelson_objects::storage::backups::{self, BACKUP, LAST_BACKUP, MAX_PAUSE};
@@ -20,12 +22,23 @@ const PAUSE_LIMIT: Duration = Duration::from_secs(600);
 #[derive(Default)]
 pub struct Choice {
     pub wanted: Vec<(PersistentVolume, PersistentVolumeClaim)>,
-    /// How many volumes are left out for each reason.
+    /// The volumes that a backup should have, and that cannot be copied.
+    pub lacking: Vec<Lacking>,
+    /// How many volumes are left out for each reason. A backup is complete without them.
     pub left_out: BTreeMap<&'static str, usize>,
+    /// The names of the retained volumes to which no claim is bound. No namespace or claim could get their data back.
+    pub unclaimed: Vec<String>,
     /// The claims that have no volume, as `namespace/name`.
     pub unbound: Vec<String>,
     /// The deleted claims that were backed up, with the volumes that are still kept of them.
     pub deleted: Vec<(String, PersistentVolume)>,
+}
+
+pub struct Lacking {
+    pub volume: String,
+    /// The volume's claim, as `namespace/name`.
+    pub claim: String,
+    pub reason: String,
 }
 
 fn title(namespace: &Option<String>, name: &Option<String>) -> String {
@@ -37,7 +50,39 @@ fn opts_out(metadata: &ObjectMeta) -> bool {
     backups::opts_out(label, annotation(metadata, BACKUP))
 }
 
-pub fn choose(volumes: Vec<PersistentVolume>, claims: Vec<PersistentVolumeClaim>, namespaces: &[Namespace]) -> Choice {
+/// Returns why no node can copy a volume that has been [located](Record::locate), or `None` if its node can.
+fn obstacle(volume: &PersistentVolume, nodes: &[Node]) -> Option<String> {
+    if annotation(&volume.metadata, PROVISIONED_BY) == Some(PROVISIONER) {
+        return None;
+    }
+    let spec = volume.spec.clone().unwrap_or_default();
+    if Record::hand_made_path(volume).is_none() {
+        return Some(match (spec.csi, spec.nfs) {
+            (Some(csi), _) => format!("Keelson cannot copy volumes of the CSI driver {}", csi.driver),
+            (_, Some(_)) => "Keelson cannot copy NFS volumes".to_owned(),
+            _ => "Keelson copies only local and hostPath volumes".to_owned(),
+        });
+    }
+    if spec.volume_mode.as_deref() == Some("Block") {
+        return Some("Keelson cannot copy a block device that it has not provisioned".to_owned());
+    }
+    let Some(node) = nodes.iter().find(|node| node.metadata.name.as_deref() == node_of(volume)) else {
+        return Some(
+            "its node is unknown, because the volume has no nodeAffinity that exactly one node matches".to_owned(),
+        );
+    };
+    let name = node_of(volume).unwrap_or_default();
+    annotation(&node.metadata, COPIES_PATHS)
+        .is_none()
+        .then(|| format!("the node {name} runs an earlier release, which copies no hand-made volume; upgrade it"))
+}
+
+pub fn choose(
+    volumes: Vec<PersistentVolume>,
+    claims: Vec<PersistentVolumeClaim>,
+    namespaces: &[Namespace],
+    nodes: &[Node],
+) -> Choice {
     let excluded: HashSet<_> =
         namespaces.iter().filter(|it| opts_out(&it.metadata)).map(|it| &it.metadata.name).collect();
     let claims: HashMap<_, _> = claims.iter().map(|claim| (&claim.metadata.uid, claim)).collect();
@@ -46,6 +91,8 @@ pub fn choose(volumes: Vec<PersistentVolume>, claims: Vec<PersistentVolumeClaim>
     let unbound = claims.values().map(|claim| &claim.metadata).filter(|claim| !bound.contains(&claim.uid));
     choice.unbound = unbound.map(|claim| title(&claim.namespace, &claim.name)).collect();
     for mut volume in volumes {
+        Record::locate(&mut volume, nodes);
+        let name = volume.metadata.name.clone().unwrap_or_default();
         if let Some(claim) = claim_of(&volume).filter(|claim| !claims.contains_key(&claim.uid))
             && annotation(&volume.metadata, LAST_BACKUP).is_some()
             && volume.metadata.deletion_timestamp.is_none()
@@ -55,19 +102,23 @@ pub fn choose(volumes: Vec<PersistentVolume>, claims: Vec<PersistentVolumeClaim>
         let is_retained =
             volume.spec.as_ref().is_some_and(|it| it.persistent_volume_reclaim_policy.as_deref() == Some("Retain"));
         let reason = match claim_of(&volume).and_then(|claim| claims.get(&claim.uid).copied()) {
-            None if is_retained => "no claim is bound to them",
-            None => continue,
+            None => {
+                choice.unclaimed.extend(is_retained.then_some(name));
+                continue;
+            }
             // A generic ephemeral volume ends with its pod.
             Some(claim) if claim.metadata.owner_references.iter().flatten().any(|owner| owner.kind == "Pod") => {
                 "they are ephemeral"
-            }
-            Some(_) if annotation(&volume.metadata, PROVISIONED_BY) != Some(PROVISIONER) => {
-                "Keelson has not provisioned them"
             }
             Some(claim) if opts_out(&claim.metadata) || excluded.contains(&claim.metadata.namespace) => {
                 "they have opted out"
             }
             Some(claim) => {
+                if let Some(reason) = obstacle(&volume, nodes) {
+                    let claim = title(&claim.metadata.namespace, &claim.metadata.name);
+                    choice.lacking.push(Lacking { volume: name, claim, reason });
+                    continue;
+                }
                 let mut claim = claim.clone();
                 (volume.metadata.managed_fields, claim.metadata.managed_fields) = (None, None);
                 choice.wanted.push((volume, claim));
@@ -144,12 +195,13 @@ mod tests {
         records[0].volume.metadata.annotations = None;
         let (volumes, claims) = records.into_iter().map(|record| (record.volume, record.claim)).unzip();
         let cache = from_value(json!({"metadata": {"name": "cache", "labels": {BACKUP: "false"}}})).unwrap();
-        let choice = choose(volumes, claims, &[cache]);
+        let choice = choose(volumes, claims, &[cache], &[]);
         assert_eq!(
             Vec::from_iter(choice.wanted.iter().map(|(_, claim)| claim.metadata.name.as_deref())),
             [Some("typo")]
         );
-        assert_eq!(choice.left_out, [("Keelson has not provisioned them", 1), ("they have opted out", 2)].into());
+        assert_eq!(choice.left_out, [("they have opted out", 2)].into());
+        assert_eq!(Vec::from_iter(choice.lacking.iter().map(|it| &it.claim)), ["shop/foreign"]);
     }
 
     #[test]

@@ -10,7 +10,7 @@ use futures::{StreamExt as _, TryStreamExt as _};
 use k8s_openapi::api::core::v1::Node;
 use keelson_cli::output::size;
 use keelson_cli::{Error, Result, in_time, say};
-use keelson_copier::{ARGUMENT, Fill, Inspection, Job, Message, Reply, Response, frame};
+use keelson_copier::{ARGUMENT, Fill, Inspection, Job, Message, PathInspection, Reply, Response, frame};
 use keelson_supervisor::cluster::Layout;
 use keelson_supervisor::pki::Pairs;
 use keelson_supervisor::{api, files, machine};
@@ -81,6 +81,11 @@ impl Agent {
             Reply::Earlier(has_copy) => Inspection { has_copy, ..Inspection::default() },
             Reply::Full(inspection) => inspection,
         })
+    }
+
+    /// Asks the node what it has at the path of a hand-made volume. The node must have [`keelson_copier::COPIES_PATHS`].
+    pub async fn inspect_path(&self, path: &str) -> Result<PathInspection> {
+        self.run(path, &Job::InspectPath { path: path.to_owned() }, &mut []).await
     }
 
     /// Runs a job in a copier on the node, and returns its result. `title` begins the lines of progress.

@@ -1,11 +1,14 @@
 //! What a backup says of one volume.
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 use keelson_cli::output::{size, warn};
 use keelson_cli::{Error, Result};
+use keelson_client::annotation;
+use keelson_client::placement::matches_term;
 use keelson_copier::{Consistency, Copied, Damage, Job, Key, Size, Survey};
-use keelson_objects::storage::directories::NODE;
+use keelson_objects::storage::PROVISIONED_BY;
+use keelson_objects::storage::directories::{NODE, PROVISIONER};
 use serde::{Deserialize, Serialize};
 
 use super::copier::run_here;
@@ -14,6 +17,7 @@ use crate::objects::Objects;
 
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Record {
+    /// A hand-made volume has the label of its node here, which it lacks in the cluster. See [`Record::locate`].
     pub volume: PersistentVolume,
     pub claim: PersistentVolumeClaim,
     /// The path of the volume's repository, relative to the directory that has the backup's file.
@@ -26,6 +30,34 @@ pub struct Record {
 }
 
 impl Record {
+    /// Returns the path of a `local` or hostPath volume that Keelson has not provisioned, and `None` for any other volume.
+    pub fn hand_made_path(volume: &PersistentVolume) -> Option<&str> {
+        let spec =
+            volume.spec.as_ref().filter(|_| annotation(&volume.metadata, PROVISIONED_BY) != Some(PROVISIONER))?;
+        let path = spec.local.as_ref().map(|local| &local.path).or(spec.host_path.as_ref().map(|host| &host.path));
+        path.map(String::as_str)
+    }
+
+    /// Labels a hand-made volume with its node, as a provisioned volume is labelled. The node is certain if the volume's affinity
+    /// admits exactly one of `nodes`. Otherwise the volume gets no label. Other volumes stay as they are.
+    pub fn locate(volume: &mut PersistentVolume, nodes: &[Node]) {
+        if Record::hand_made_path(volume).is_none() {
+            return;
+        }
+        let required = volume.spec.as_ref().and_then(|spec| spec.node_affinity.as_ref()?.required.as_ref());
+        let admits = |node: &&Node| {
+            let label = |key: &str| node.metadata.labels.as_ref()?.get(key).map(String::as_str);
+            let matches = |term| matches_term(term, node.metadata.name.as_deref(), label);
+            required.is_none_or(|required| required.node_selector_terms.iter().any(matches))
+        };
+        let admitted = Vec::from_iter(nodes.iter().filter(admits).filter_map(|node| node.metadata.name.clone()));
+        let labels = volume.metadata.labels.get_or_insert_default();
+        match &admitted[..] {
+            [only] => labels.insert(NODE.to_owned(), only.clone()),
+            _ => labels.remove(NODE),
+        };
+    }
+
     pub fn volume_name(&self) -> &str {
         self.volume.metadata.name.as_deref().unwrap_or_default()
     }

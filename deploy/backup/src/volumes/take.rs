@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::{Namespace, Node, PersistentVolume, PersistentVo
 use keelson_cli::{Error, Result, in_time, retry, say};
 use keelson_client::local_volumes::{node_of, state_of};
 use keelson_client::{Client, ListOptions};
-use keelson_copier::{Copied, Job, Source};
+use keelson_copier::{Copied, Job, Occupancy, PathInspection, Source};
 use keelson_supervisor::api;
 use keelson_supervisor::cluster::Layout;
 use keelson_volume::State;
@@ -46,20 +46,24 @@ pub struct Settings {
 async fn choose(client: &Client, timeout: Duration) -> Result<Choice> {
     let (volumes, claims, namespaces) =
         (client.all::<PersistentVolume>(), client.all::<PersistentVolumeClaim>(), client.all::<Namespace>());
-    let all = ListOptions::default();
-    let listed = async { tokio::try_join!(volumes.list(&all), claims.list(&all), namespaces.list(&all)) };
-    let (volumes, claims, namespaces) = in_time("list the volumes", timeout, listed).await?;
-    Ok(choice::choose(volumes.items, claims.items, &namespaces.items))
+    let (nodes, all) = (client.all::<Node>(), ListOptions::default());
+    let listed =
+        async { tokio::try_join!(volumes.list(&all), claims.list(&all), namespaces.list(&all), nodes.list(&all)) };
+    let (volumes, claims, namespaces, nodes) = in_time("list the volumes", timeout, listed).await?;
+    Ok(choice::choose(volumes.items, claims.items, &namespaces.items, &nodes.items))
 }
 
-/// Returns a sentence for each reason why volumes are left out. `reason` is the one for the volumes that are still wanted.
+/// Returns a sentence for each reason why volumes are left out. `reason` is the one for the volumes that are still wanted or lacking.
 fn sentences(mut choice: Choice, reason: &'static str) -> Vec<String> {
-    choice.left_out.extend((!choice.wanted.is_empty()).then_some((reason, choice.wanted.len())));
-    choice
-        .left_out
-        .iter()
-        .map(|(reason, count)| format!("The data of {count} volume(s) is left out: {reason}."))
-        .collect()
+    let remaining = choice.wanted.len() + choice.lacking.len();
+    choice.left_out.extend((remaining > 0).then_some((reason, remaining)));
+    let sentence = |reason: &str, count: usize| format!("The data of {count} volume(s) is left out: {reason}.");
+    let mut sentences = Vec::from_iter(choice.left_out.iter().map(|(reason, count)| sentence(reason, *count)));
+    if !choice.unclaimed.is_empty() {
+        let reason = format!("no claim is bound to {}", choice.unclaimed.join(", "));
+        sentences.push(sentence(&reason, choice.unclaimed.len()));
+    }
+    sentences
 }
 
 /// Returns the contents of a backup without volumes, which only say how many volumes are left out.
@@ -93,7 +97,8 @@ pub async fn take(
     let taking =
         Taking { layout, client: api::client(layout)?, objects, series, tag, max_pause, preparing: Default::default() };
     let (existing, mut records) = (objects.directories(&series.path).await?, Vec::new());
-    for (volume, claim) in choose(&taking.client, API_TIMEOUT).await?.wanted {
+    let Choice { wanted, mut lacking, .. } = choose(&taking.client, API_TIMEOUT).await?;
+    for (volume, claim) in wanted {
         let names = [&claim.metadata.namespace, &claim.metadata.name, &volume.metadata.name]
             .map(|it| it.as_deref().unwrap_or_default());
         let repository =
@@ -112,13 +117,20 @@ pub async fn take(
     let images = super::pushed::take(layout, objects, series, tag).await?;
 
     let mut after = choose(&taking.client, API_TIMEOUT).await?;
-    // A claim that was deleted meanwhile does not make the backup partial.
-    let still_wanted: HashSet<_> = after.wanted.iter().map(|(volume, _)| &volume.metadata.name).collect();
-    records.retain(|record| record.flaws().is_empty() || still_wanted.contains(&record.volume.metadata.name));
-    let recorded: HashSet<_> = records.iter().map(|record| &record.volume.metadata.name).collect();
-    after.wanted.retain(|(volume, _)| !recorded.contains(&volume.metadata.name));
-    let claims_without_data = [std::mem::take(&mut after.unbound), taking.lost_among(&after.deleted).await].concat();
+    // A claim that was deleted or has opted out meanwhile does not make the backup partial.
+    let copyable = after.wanted.iter().filter_map(|(volume, _)| volume.metadata.name.as_deref());
+    let still_wanted: HashSet<&str> = copyable.chain(after.lacking.iter().map(|it| it.volume.as_str())).collect();
+    records.retain(|record| record.flaws().is_empty() || still_wanted.contains(record.volume_name()));
+    lacking.retain(|it| still_wanted.contains(it.volume.as_str()));
+    let known: HashSet<&str> =
+        records.iter().map(Record::volume_name).chain(lacking.iter().map(|it| it.volume.as_str())).collect();
+    after.wanted.retain(|(volume, _)| !known.contains(volume.metadata.name.as_deref().unwrap_or_default()));
+    after.lacking.retain(|it| !known.contains(it.volume.as_str()));
+    let mut claims_without_data =
+        [std::mem::take(&mut after.unbound), taking.lost_among(&after.deleted).await].concat();
+    claims_without_data.extend(lacking.iter().map(|it| it.claim.clone()));
     Ok(Contents {
+        lacking: lacking.into_iter().map(|it| (it.claim, it.reason)).collect(),
         claims_without_data,
         records,
         images,
@@ -188,9 +200,12 @@ impl Taking<'_> {
                 agents.insert(node, self.connect(node).await);
             }
             let job = Job::Has { name: volume.metadata.name.clone().unwrap_or_default(), inspect: None };
-            let has_data = match &agents[node] {
-                Ok(agent) => agent.run(claim, &job, &mut []).await.unwrap_or(false),
-                Err(_) => false,
+            let has_data = match (&agents[node], Record::hand_made_path(volume)) {
+                (Ok(agent), Some(path)) => {
+                    agent.inspect_path(path).await.is_ok_and(|it| it.occupancy == Occupancy::Occupied)
+                }
+                (Ok(agent), None) => agent.run(claim, &job, &mut []).await.unwrap_or(false),
+                (Err(_), _) => false,
             };
             lost.extend((!has_data).then(|| claim.clone()));
         }
@@ -215,8 +230,19 @@ impl Taking<'_> {
                 return records;
             }
         };
+        // A path that cannot be copied must not cost the other volumes of its pod their copies.
+        let (mut copyable, mut refused) = (Vec::new(), Vec::new());
+        for mut record in records {
+            match require_directory(&agent, &record).await {
+                Ok(()) => copyable.push(record),
+                Err(error) => {
+                    note(std::slice::from_mut(&mut record), Err(error));
+                    refused.push(record);
+                }
+            }
+        }
         // A node that has not come back is not waited for again.
-        let (mut groups, mut may_wait) = (choice::groups(records, &pods), true);
+        let (mut groups, mut may_wait) = (choice::groups(copyable, &pods), true);
         for group in &mut groups {
             let mut outcome = self.copy(&agent, group).await;
             if let Err(Failure::Interrupted(error)) = &outcome
@@ -230,6 +256,7 @@ impl Taking<'_> {
             }
             note(group, outcome.map_err(Failure::into_error));
         }
+        groups.push(refused);
         groups.concat()
     }
 
@@ -252,6 +279,7 @@ impl Taking<'_> {
             repositories.push(repository);
             volumes.push(Source {
                 name: record.volume_name().to_owned(),
+                path: Record::hand_made_path(&record.volume).map(str::to_owned),
                 key: record.key.clone(),
                 tag: self.tag.to_owned(),
             });
@@ -262,6 +290,17 @@ impl Taking<'_> {
             repository.require_known_packs().await?;
         }
         Ok(copies)
+    }
+}
+
+/// Fails if the volume is hand-made, and its node has no directory at its path that can be copied.
+async fn require_directory(agent: &Agent, record: &Record) -> Result<()> {
+    let Some(path) = Record::hand_made_path(&record.volume) else { return Ok(()) };
+    let PathInspection { occupancy, .. } = agent.inspect_path(path).await?;
+    match occupancy {
+        Occupancy::Missing => Err(Error::new(format!("the path {path} does not exist"))),
+        Occupancy::Unfinished => Err(Error::new(format!("the restore into {path} is unfinished"))),
+        Occupancy::Empty | Occupancy::Occupied => Ok(()),
     }
 }
 

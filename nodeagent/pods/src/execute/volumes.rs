@@ -168,6 +168,14 @@ impl Job {
         let provision = &self.context.provision;
         let directories = self.context.directories();
         if !directories.was_provisioned_here(persistent) {
+            let uid = persistent.metadata.uid.as_deref().unwrap_or_default();
+            if let Some(mark) = nodeagent_volumes::hand_made::awaited::find(&directories.folder(), uid) {
+                let reason = format!(
+                    "the volume waits for its data: finish `keelson restore`, or delete {} to use it as it is",
+                    mark.display()
+                );
+                return Err(volumes::Error::Refused { volume: volume.name.clone(), reason });
+            }
             // Whatever this node has at that path is not the valid copy.
             let has_moved = state_of(persistent).moves.arrival.is_some();
             let Some(node) = node_of(persistent).filter(|_| has_moved) else { return Ok(()) };

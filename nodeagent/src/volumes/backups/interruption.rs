@@ -157,6 +157,7 @@ impl Interruption {
         for sandbox in sandboxes.into_iter().filter(|sandbox| sandbox.ready) {
             let mounted =
                 links_of(&sandbox.directory).map_err(|error| format!("cannot list a pod's volumes: {error}"))?;
+            // The absolute path of a hand-made volume replaces the folder when it is joined.
             let mut paths = volumes.iter().flat_map(|name| [name.clone(), sized::relative_path(name)]);
             if paths.any(|path| mounted.contains(&self.folder.join(path))) {
                 let permit = self.context.runtime.pauses().turns.acquire(&sandbox.id).await;
@@ -169,7 +170,7 @@ impl Interruption {
     async fn acquire_servers(&self, volumes: &[String]) -> Vec<(Freezer, OwnedSemaphorePermit)> {
         let (runtime, mut acquired) = (&self.context.runtime, Vec::new());
         // The set sorts the names, which prevents a deadlock as for the sandboxes.
-        for name in BTreeSet::from_iter(volumes) {
+        for name in BTreeSet::from_iter(volumes.iter().filter(|name| !name.starts_with('/'))) {
             let Some(record) = self.context.servers().record(name) else { continue };
             let (id, is_ipv6) = (record.network, record.server.address.is_ipv6());
             let freezer = Freezer::Server { namespace: runtime.service_namespace(&id), is_ipv6 };

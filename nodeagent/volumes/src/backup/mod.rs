@@ -45,7 +45,8 @@ pub fn back_up(
 ) -> io::Result<Vec<Copied>> {
     let opened = sources.iter().enumerate().map(|(repository, source)| Volume::open(link, images, repository, source));
     let mut volumes = opened.collect::<io::Result<Vec<_>>>()?;
-    let begin = Request::Begin(sources.iter().map(|source| source.name.clone()).collect());
+    let begin =
+        Request::Begin(sources.iter().map(|source| source.path.as_ref().unwrap_or(&source.name).clone()).collect());
     if !max_pause.is_zero()
         && let Ok(mirrored) = mirror_all(link, agent, images, &volumes, &begin, max_pause)
     {

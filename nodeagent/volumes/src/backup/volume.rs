@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,6 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use keelson_copier::{Consistency, Copied, Source, TOP};
+use keelson_files::Durable;
 use keelson_objects::storage::sized::Mode;
 use keelson_volume::lineage::Lineage;
 use rustic_core::repofile::{SnapshotFile, SnapshotId};
@@ -16,12 +18,14 @@ use rustic_core::repofile::{SnapshotFile, SnapshotId};
 use super::pass::{self, Account, Content, Item};
 use super::provenance::Provenance;
 use crate::entry;
+use crate::hand_made::Location;
 use crate::kernel::yielding;
 use crate::link::Link;
 use crate::record::boot_of;
 use crate::repository::{Backend, failure};
 use crate::sized::Images;
 use crate::sized::mirror::Mirror;
+use crate::untrusted::Handle;
 use crate::walk::{Found, Walk, unreadable};
 
 /// A logger that notices when the parent snapshot lacks data, because `rustic_core` only logs that.
@@ -41,14 +45,21 @@ impl log::Log for DamagedParent {
     fn flush(&self) {}
 }
 
+/// Whose directory a volume is.
+enum Origin {
+    /// Keelson has provisioned the volume, and this directory has the copy's record.
+    Provisioned(PathBuf),
+    /// The directory is the user's, and gets no record. It is read through this handle, whatever becomes of its path.
+    HandMade(Handle),
+}
+
 pub struct Volume<'a> {
     link: &'a Arc<Link>,
     images: &'a Images,
     source: &'a Source,
     /// The directory that is read: the volume's own, or that of a mirror.
     directory: PathBuf,
-    /// The directory that has the copy's record.
-    copy: PathBuf,
+    origin: Origin,
     provenance: Provenance,
     backend: Arc<Backend>,
     /// The snapshot of the last pass. Before the first pass, it is that of the last backup since this boot.
@@ -68,6 +79,29 @@ fn readable_snapshots(backend: &Arc<Backend>, source: &Source) -> io::Result<Vec
     Ok(snapshots)
 }
 
+/// Returns the directory of a hand-made volume, with its lineage.
+fn open_hand_made(images: &Images, path: &str) -> io::Result<(Handle, Lineage)> {
+    // A pause sets the changed files aside in the folder, which a node without provisioned volumes lacks.
+    Durable.create_directory(&images.pool.folder, 0o700)?;
+    let location = Location::find(path, &images.pool.folder)?;
+    let lineage = location.lineage();
+    location.directory.zip(lineage).ok_or_else(|| io::Error::other(format!("the path {path:.300} does not exist")))
+}
+
+/// Advances the record of a provisioned copy, and returns the lineage of its next backup. The record comes first, so that no backup
+/// is ahead of its source.
+fn record_next_backup(images: &Images, copy: &Path, earlier: &[SnapshotFile]) -> io::Result<Lineage> {
+    let lineages = Vec::from_iter(earlier.iter().map(|snapshot| Provenance::of(snapshot).lineage));
+    let is_image = copy.parent() != Some(&images.pool.folder);
+    let next = |found: Option<&Lineage>| Lineage::of_next_backup(found, &lineages, is_image, rand::random());
+    let lineage = images.change_record(&File::open(copy)?, |found| Some(next(found)))?.unwrap_or_else(|| next(None));
+    if !is_image {
+        // The record has changed the directory's ctime. Unless that has settled, idle pods would be paused.
+        std::thread::sleep(entry::TICK.unsigned_abs());
+    }
+    Ok(lineage)
+}
+
 impl<'a> Volume<'a> {
     pub fn open(
         link: &'a Arc<Link>,
@@ -78,20 +112,22 @@ impl<'a> Volume<'a> {
         if log::set_logger(&DAMAGED_PARENT).is_ok() {
             log::set_max_level(log::LevelFilter::Warn);
         }
-        let (directory, backend) = (images.content(&source.name)?, Backend::new(link, repository));
+        let hand_made = source.path.as_ref().map(|path| open_hand_made(images, path)).transpose()?;
+        let directory = match &hand_made {
+            Some((handle, _)) => handle.path(),
+            None => images.content(&source.name)?,
+        };
         let boot = boot_of(&directory).map_err(|error| io::Error::other(unreadable(&directory, &error)))?;
-        let copy = images.copy_directory(&source.name)?.ok_or(io::ErrorKind::NotFound)?;
+        let backend = Backend::new(link, repository);
         let earlier = yielding(|| readable_snapshots(&backend, source))?;
-        let lineages = Vec::from_iter(earlier.iter().map(|snapshot| Provenance::of(snapshot).lineage));
-        let is_image = copy.parent() != Some(&images.pool.folder);
-        let next = |found: Option<&Lineage>| Lineage::of_next_backup(found, &lineages, is_image, rand::random());
-        // The record comes first, so that no backup is ahead of its source.
-        let lineage =
-            images.change_record(&File::open(&copy)?, |found| Some(next(found)))?.unwrap_or_else(|| next(None));
-        if !is_image {
-            // The record has changed the directory's ctime. Unless that has settled, idle pods would be paused.
-            std::thread::sleep(entry::TICK.unsigned_abs());
-        }
+        let (origin, lineage) = match hand_made {
+            Some((handle, lineage)) => (Origin::HandMade(handle), lineage),
+            None => {
+                let copy = images.copy_directory(&source.name)?.ok_or(io::ErrorKind::NotFound)?;
+                let lineage = record_next_backup(images, &copy, &earlier)?;
+                (Origin::Provisioned(copy), lineage)
+            }
+        };
         // A snapshot of another boot is no parent. All files are then read, but data that the repository has is not sent again.
         let newest = earlier.into_iter().rfind(|snapshot| Provenance::of(snapshot).boot == boot);
         Ok(Volume {
@@ -99,7 +135,7 @@ impl<'a> Volume<'a> {
             images,
             source,
             directory,
-            copy,
+            origin,
             provenance: Provenance { lineage, boot },
             backend,
             newest,
@@ -113,9 +149,9 @@ impl<'a> Volume<'a> {
         Walk::new(&self.directory)
     }
 
-    /// Returns the volume's name if it is an image, and `None` if it is a plain directory in `folder`.
+    /// Returns the volume's name if it is an image, and `None` if it is a plain directory in `folder` or a hand-made one.
     pub fn name_of_image(&self, folder: &Path) -> Option<&str> {
-        (self.directory.parent() != Some(folder)).then_some(&self.source.name)
+        (self.source.path.is_none() && self.directory.parent() != Some(folder)).then_some(&self.source.name)
     }
 
     /// Copies the volume while it may change.
@@ -188,18 +224,31 @@ impl<'a> Volume<'a> {
         Ok(true)
     }
 
-    pub fn publish(self, consistency: Consistency, flaws: &[String]) -> io::Result<Copied> {
-        let snapshot = self.newest.expect("a pass has run");
+    /// Returns the lineage of the finished copy. Fails if the directory has gone meanwhile.
+    fn final_lineage(&self) -> io::Result<Option<Lineage>> {
+        let copy = match &self.origin {
+            Origin::Provisioned(copy) => copy,
+            Origin::HandMade(handle) if handle.path().metadata()?.nlink() == 0 => {
+                return Err(io::Error::other("its directory was deleted during the copy"));
+            }
+            Origin::HandMade(_) => return Ok(Some(self.provenance.lineage.clone())),
+        };
         // A move empties the copy that it has given up, and the walk takes that for deletions by a pod.
-        if !self.copy.try_exists()? {
+        if !copy.try_exists()? {
             return Err(io::Error::other("it has left its node during the copy"));
         }
         // A standby that was updated during the copy may lack writes of this backup, and must not pass for its continuation.
-        let directory = File::open(&self.copy)?;
+        let directory = File::open(copy)?;
         let step = || self.images.change_record(&directory, |found| found.map(Lineage::next_step));
         let recorded = step()?;
         // Nor must the backup pass for the copy, which pods go on writing to.
         step()?;
+        Ok(recorded)
+    }
+
+    pub fn publish(self, consistency: Consistency, flaws: &[String]) -> io::Result<Copied> {
+        let recorded = self.final_lineage()?;
+        let snapshot = self.newest.expect("a pass has run");
         self.backend.publish(&snapshot.id)?;
         let summary = snapshot.summary.unwrap_or_default();
         Ok(Copied {

@@ -18,8 +18,8 @@ use crate::record;
 use crate::repository::{Snapshot, plain_name};
 use crate::sized::{Images, Slot};
 use crate::untrusted::{if_found, remove_tree};
-use room::Room;
-use writer::Writer;
+pub use room::Room;
+pub use writer::Writer;
 
 pub fn inspect(images: &Images, name: &str, fill: Fill) -> io::Result<Inspection> {
     let is_begun = images.pool.folder.join(UNFINISHED).join(plain_name(name.as_ref())?).join(TOP).exists();

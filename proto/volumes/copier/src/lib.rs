@@ -10,6 +10,7 @@
 #![forbid(unsafe_code)]
 
 pub mod frame;
+mod paths;
 mod restores;
 
 use std::collections::BTreeSet;
@@ -21,6 +22,7 @@ use keelson_objects::storage::sized::Shape;
 use keelson_volume::lineage::Lineage;
 use serde::{Deserialize, Serialize};
 
+pub use paths::{AWAITED, COPIES_PATHS, Occupancy, PathInspection};
 pub use restores::{Damage, Fill, Inspection, Reply, RestoreOptions, Restored, Size, Survey};
 
 /// The first argument of `nodeagent` that makes it a copier. The second is the folder that has the volumes.
@@ -59,6 +61,12 @@ pub enum Job {
         image: Option<Shape>,
         options: Option<RestoreOptions>,
     },
+    /// Returns a [`PathInspection`] of a hand-made volume's path. Fails if the path is not safe to copy.
+    InspectPath { path: String },
+    /// Restores a snapshot at the path of the hand-made volume with this UID, unless the path has data. Returns [`Restored`].
+    RestorePath { key: Key, snapshot: String, path: String, uid: String, skips_damage: bool },
+    /// Lets pods have the hand-made volume with this UID as it is. See [`AWAITED`].
+    ReleasePath { uid: String },
     /// Reads all that a restore of `path` would read. Returns a [`Survey`].
     Verify { key: Key, snapshot: String, path: String },
     /// Deletes the snapshots that have none of these tags, and their data. Returns how many remain.
@@ -74,6 +82,8 @@ pub enum Job {
 #[derive(Serialize, Deserialize)]
 pub struct Source {
     pub name: String,
+    /// The path in the PersistentVolume, if the volume is hand-made.
+    pub path: Option<String>,
     pub key: Key,
     pub tag: String,
 }

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use clap::{ArgGroup, Args};
 use keelson_cli::{Error, Result};
 use keelson_copier::{Copied, RestoreOptions};
+use keelson_volume::lineage::Lineage;
 
 use crate::volumes::Record;
 
@@ -69,7 +70,10 @@ impl Options {
 
     /// Returns the options with which a node restores this copy as a volume, which begins a new lineage.
     pub(super) fn for_copier(&self, record: &Record) -> Result<RestoreOptions> {
-        let lineage = Some(self.copy_in(record)?.lineage().branch(rand::random()));
+        let backed_up = self.copy_in(record)?.lineage();
+        // All backups of a hand-made directory have the same lineage, so a branch would pass for a continuation of the later ones.
+        let is_hand_made = Record::hand_made_path(&record.volume).is_some();
+        let lineage = Some(if is_hand_made { Lineage::new(rand::random()) } else { backed_up.branch(rand::random()) });
         Ok(RestoreOptions { lineage, skips_damage: self.allow_partial, ..RestoreOptions::default() })
     }
 

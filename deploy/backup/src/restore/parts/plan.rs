@@ -8,12 +8,14 @@ pub use keelson_client::local_volumes::node_of;
 use keelson_client::local_volumes::{affinity_on, can_share, image_mode, is_shared, path_on};
 use keelson_client::storage::claim_behind;
 use keelson_objects::storage::backups::{LAST_BACKUP, LINEAGE, READ_BACK, RESTORING};
-use keelson_objects::storage::directories::{CREATE, NODE};
+use keelson_objects::storage::directories::{self, CREATE, NODE};
 use keelson_objects::storage::kept::UNDELETED_FROM;
 use keelson_objects::storage::sized::{OPERATION_FAILURE, ROLL_BACK_TO, SOURCE_NODE};
-use keelson_objects::storage::{BIND_COMPLETED, BOUND_BY_CONTROLLER, PROVISIONER, SELECTED_NODE};
+use keelson_objects::storage::{BIND_COMPLETED, BOUND_BY_CONTROLLER, PROVISIONED_BY, PROVISIONER, SELECTED_NODE};
 use keelson_volume::{image, moves, outdated, sharing, standby};
 use serde_json::json;
+
+use crate::volumes::Record;
 
 pub fn name(metadata: &ObjectMeta) -> &str {
     metadata.name.as_deref().unwrap_or_default()
@@ -32,8 +34,26 @@ pub fn managers_back(earlier: &ObjectMeta) -> Patch {
     Patch::Merge(json!({"metadata": {"managedFields": Vec::from_iter(entries)}}))
 }
 
+/// Returns a volume like `earlier` that Keelson manages. One that was hand-made gives up its path, so that a restore never shares
+/// the directory of the original.
+pub fn provisioned(earlier: &PersistentVolume) -> PersistentVolume {
+    let mut volume = earlier.clone();
+    if Record::hand_made_path(earlier).is_some() {
+        let annotations = volume.metadata.annotations.get_or_insert_default();
+        annotations.insert(PROVISIONED_BY.to_owned(), directories::PROVISIONER.to_owned());
+        let spec = volume.spec.get_or_insert_default();
+        (spec.local, spec.host_path, spec.mount_options) = (Some(Default::default()), None, None);
+        // Recycling is for hostPath and NFS volumes only.
+        if spec.persistent_volume_reclaim_policy.as_deref() == Some("Recycle") {
+            spec.persistent_volume_reclaim_policy = Some("Retain".to_owned());
+        }
+    }
+    volume
+}
+
 /// Returns a volume like `earlier` whose directory is on `node`, and is never created empty.
 pub fn placed(earlier: &PersistentVolume, node: &Node, claim: ObjectReference) -> Result<PersistentVolume> {
+    let earlier = &provisioned(earlier);
     let (mut metadata, mut spec) = (inherited(earlier.metadata.clone()), earlier.spec.clone().unwrap_or_default());
     let node_name = name(&node.metadata);
     let path = path_on(node, name(&metadata), image_mode(earlier))

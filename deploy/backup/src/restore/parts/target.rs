@@ -60,14 +60,15 @@ impl<'a> Target<'a> {
         cluster.require_server("restore volumes on a server of the cluster")?;
         trial::refuse(&cluster)?;
         let client = api::client(layout)?;
-        let nodes: HashSet<String> =
-            api::nodes(&client).await?.into_iter().filter_map(|node| node.metadata.name).collect();
+        let all_nodes = api::nodes(&client).await?;
+        let nodes: HashSet<String> = all_nodes.iter().filter_map(|node| node.metadata.name.clone()).collect();
         if let Some((_, unknown)) = options.moves.iter().find(|(_, new)| !nodes.contains(new)) {
             return Err(Error::new(format!("--move: the cluster has no node {unknown}"))
                 .hint("let it join, and type the command again"));
         }
-        let volumes =
+        let mut volumes =
             request("list the volumes", client.all::<PersistentVolume>().list(&ListOptions::default())).await?.items;
+        volumes.iter_mut().for_each(|volume| Record::locate(volume, &all_nodes));
         let volumes = volumes.into_iter().map(|volume| (plan::name(&volume.metadata).to_owned(), volume)).collect();
         let (own_node, moves) = (cluster.node_names().remove(0), options.moves.iter().cloned().collect());
         Ok(Target { layout, client, options, backup, objects, own_node, moves, nodes, volumes })
@@ -220,7 +221,7 @@ impl<'a> Target<'a> {
     /// Returns the record's volume in the claim's class, which may be another than at the time of the backup.
     pub async fn volume_for(&self, claim: &PersistentVolumeClaim, record: &Record) -> Result<PersistentVolume> {
         images::require_same_mode(&record.volume, claim)?;
-        let mut volume = record.volume.clone();
+        let mut volume = plan::provisioned(&record.volume);
         volume.spec.get_or_insert_default().storage_class_name = class_of_claim(claim).map(str::to_owned);
         if let Some(name) = class_of_claim(claim).filter(|name| !name.is_empty()) {
             let class = request("read the claim's StorageClass", self.client.all::<StorageClass>().find(name)).await?;

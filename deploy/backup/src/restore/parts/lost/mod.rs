@@ -1,6 +1,8 @@
 //! Gives the cluster's volumes their data where it is missing, on their own nodes or on others. A copy that is in use stays as it
 //! is, and one that is left over from an earlier time is retired.
 
+mod hand_made;
+
 use std::collections::BTreeMap;
 
 use futures::StreamExt as _;
@@ -30,8 +32,11 @@ type Wanted<'a> = (&'a Record, PersistentVolumeClaim);
 
 pub async fn restore(target: &Target<'_>, contents: &Contents) -> Result<()> {
     contents.left_out.iter().for_each(output::warn);
+    for (claim, reason) in &contents.lacking {
+        output::warn(format_args!("Warning: the backup has no data of the claim {claim}: {reason}."));
+    }
     if !contents.has_data() {
-        return Err(Error::new("the backup has no volumes").hint("name one that was taken with --volumes"));
+        return Err(Error::new("the backup has no volumes").hint("name one that was taken without --no-volumes"));
     }
     let mut by_node: BTreeMap<&str, Vec<Wanted<'_>>> = BTreeMap::new();
     for record in &contents.records {
@@ -85,12 +90,17 @@ async fn one(
     claim: &PersistentVolumeClaim,
 ) -> Result<()> {
     let (name, node_name) = (record.volume_name(), plan::name(&node.metadata));
+    let present = target.volumes.get(name);
+    // On another node, the path may mean something else. There the volume becomes a provisioned one.
+    let is_at_home = node_name == target.home(name, record);
+    if let Some(path) = Record::hand_made_path(present.unwrap_or(&record.volume)).filter(|_| is_at_home) {
+        return hand_made::restore(target, node, agent, record, claim, path).await;
+    }
     if let Some(to) = target.moved_to(node, agent, record).await? {
         target.reach(&to).await?;
         say!("{}: it has left for {to} since, and its data stays as it is", record.title());
         return Ok(());
     }
-    let present = target.volumes.get(name);
     let recorded = target.volume_for(claim, record).await?;
     let mut volume = plan::placed(present.unwrap_or(&recorded), node, reference(claim))?;
     let found = agent.inspect(name, fill_on(target, node_name)).await?;
@@ -102,7 +112,7 @@ async fn one(
     } else {
         spare_standby(target, record, node_name).await?;
         write(target, agent, record, &mut volume, &found).await?;
-        if node_name != target.home(name, record) {
+        if !is_at_home {
             begin_generation(&mut volume, present);
         }
     }
