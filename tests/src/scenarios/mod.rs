@@ -48,6 +48,7 @@ mod policies;
 mod readme;
 mod rented_machines;
 #[doc(hidden)]
+mod restores;
 pub mod rollouts;
 mod saved_ruleset;
 mod scraping;
@@ -125,6 +126,7 @@ pub fn all() -> Vec<Scenario<World>> {
     scenarios.extend(sites::SCENARIOS);
     scenarios.extend(rollouts::SCENARIOS);
     scenarios.extend(incarnations::SCENARIOS);
+    scenarios.extend(restores::SCENARIOS);
     scenarios.push(together::SCENARIO);
     scenarios.extend(store_power::SCENARIOS);
     scenarios.extend(tutorial::SCENARIOS);

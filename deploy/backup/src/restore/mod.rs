@@ -11,6 +11,7 @@ mod put_back;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use keelson_cli::history::start_namespace;
 use keelson_cli::{Error, Result, output, say};
 use keelson_supervisor::cluster::{self, Cluster, Layout, Mark, Network};
 use keelson_supervisor::files::{self, relocate};
@@ -21,7 +22,7 @@ use keelson_supervisor::{keys, machine, store};
 
 use crate::source::{Access, Source};
 use crate::trial;
-use crate::volumes::Contents;
+use crate::volumes::{Contents, pushed};
 use crate::{archive, contents, verify};
 
 const TRIAL_ENCRYPTION: &str = "encryption-of-the-backup.yaml";
@@ -33,8 +34,12 @@ const STILL_RUNS: &str = "to look at the backup beside it, add --trial; to put t
 #[command(mut_arg("allow_overlap", |flag| flag.hide(true)))]
 pub struct RestoreOptions {
     /// A file of `keelson backup`, or s3://BUCKET/KEY; with --at a directory or s3://BUCKET/PREFIX
-    #[arg(value_name = "LOCATION")]
-    target: String,
+    #[arg(value_name = "LOCATION", required_unless_present = "start")]
+    target: Option<String>,
+
+    /// Start a namespace that was restored stopped, as a copy made with --as is. It needs no backup
+    #[arg(long, value_name = "NAMESPACE", conflicts_with_all = ["target", "at", "trial", "force", "replace", "node_name", "Addresses", "parts"])]
+    start: Option<String>,
 
     /// Take the last scheduled backup until this time, such as now, 3d or 2026-01-02
     #[arg(long, value_name = "TIME")]
@@ -64,6 +69,12 @@ pub struct RestoreOptions {
 
     #[command(flatten)]
     parts: parts::Options,
+}
+
+impl RestoreOptions {
+    fn target(&self) -> &str {
+        self.target.as_deref().unwrap_or_default()
+    }
 }
 
 fn working_directory(layout: &Layout) -> PathBuf {
@@ -96,9 +107,13 @@ pub async fn restore(
     report: impl AsyncFnOnce(&[&str]) -> Result<()>,
 ) -> Result<()> {
     machine::need_root()?;
+    if let Some(namespace) = &options.start {
+        Cluster::demand(layout)?.require_server("start the namespace on a server of the cluster")?;
+        return start_namespace(&pushed::connect(layout).await?, namespace).await;
+    }
     let source = match &options.at {
-        Some(at) => Source::at(layout, &options.target, &options.access, at).await?,
-        None => Source::of_file(layout, &options.target, &options.access)?,
+        Some(at) => Source::at(layout, options.target(), &options.access, at).await?,
+        None => Source::of_file(layout, options.target(), &options.access)?,
     };
     if options.parts.names_a_part() {
         return parts::restore(layout, &source, &options.parts, false).await;
@@ -144,9 +159,9 @@ async fn restore_cluster(layout: &Layout, source: &Source, options: &RestoreOpti
     let prepared = async {
         let file = shelf.fetch(name, draft.root().join("fetched")).await?;
         archive::unpack(&file, draft.root(), passphrases)
-            .map_err(|error| Error::file("restore", Path::new(&options.target), error.into_error()))?;
+            .map_err(|error| Error::file("restore", Path::new(options.target()), error.into_error()))?;
         verify::require_plain_files(draft.root())?;
-        let foreign = || Error::new(format!("{} was not made by `keelson backup`", options.target));
+        let foreign = || Error::new(format!("{} was not made by `keelson backup`", options.target()));
         let backed_up = Cluster::load(&draft)?.filter(Cluster::is_server).ok_or_else(foreign)?;
         let volumes = Contents::of_unpacked(draft.root())?;
         let prepared = match options.trial {
@@ -196,7 +211,7 @@ async fn restore_cluster(layout: &Layout, source: &Source, options: &RestoreOpti
         files::write(&awaited_volumes(layout), source.location().as_bytes(), 0o600)?;
     }
     cluster.save(layout)?;
-    say!("Restored {}.", options.target);
+    say!("Restored {}.", options.target());
     if !cluster.is_trial {
         say!("Workers follow by themselves, and other servers stop. To bring one back with its volumes, type here");
         say!("`keelson token create --role server`, and there the command that it prints.\n");

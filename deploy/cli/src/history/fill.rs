@@ -4,11 +4,14 @@ use keelson_objects::meta;
 use keelson_objects::storage::kept::UNDELETED_FROM;
 use serde_json::Value;
 
+use super::mentions::Original;
 use super::named::Named;
 use super::outcome::{Outcome, report};
 use super::restore::Restorer;
 use super::revive::{self, Fate};
+use super::stopped;
 use crate::error::Result;
+use crate::output;
 use crate::remote::{self, Remote};
 
 /// The type of the Secrets in which Helm keeps a release's manifests, with their namespace.
@@ -16,6 +19,8 @@ const HELM_RELEASE: &str = "helm.sh/release.v1";
 const HELM_NAMESPACE: &str = "meta.helm.sh/release-namespace";
 
 /// The objects were in `original`, and go into `namespace`, which exists. Claims keep the volumes that they name.
+///
+/// A copy is [stopped], and the fields that still name the original are listed.
 pub async fn fill_namespace(
     common: &remote::Options,
     original: &str,
@@ -24,7 +29,7 @@ pub async fn fill_namespace(
 ) -> Result<()> {
     let remote = Remote::connect(common).await?;
     let resources = remote.resources().await?;
-    let (mut wanted, mut others) = (Vec::new(), Vec::new());
+    let (mut wanted, mut others, words) = (Vec::new(), Vec::new(), Original::new(original, &objects));
     for mut object in objects {
         let (group, kind) =
             (meta::split_api_version(meta::api_version(&object)).0.to_owned(), meta::kind(&object).to_owned());
@@ -57,8 +62,42 @@ pub async fn fill_namespace(
         };
         others.push(Outcome { named, kind, result, notes: vec![note.to_owned()] });
     }
+    let mut mentions = Vec::new();
+    if original != namespace {
+        stopped::stop(namespace, &mut wanted);
+        mentions = describe_mentions(&words, original, &wanted);
+    }
     let outcomes = Restorer::new(&remote, false).with_volumes_as_named().restore_all(wanted, None, others).await?;
-    report(&outcomes, common.output)
+    let reported = report(&outcomes, common.output);
+    output::lines(mentions).and(reported)
+}
+
+/// Returns the lines that tell the user what to check before the copy starts.
+fn describe_mentions(words: &Original, original: &str, objects: &[(Named, Value)]) -> Vec<String> {
+    let (mut mentions, mut custom) = (Vec::new(), Vec::new());
+    for (named, object) in objects {
+        let shown = named.shown(meta::kind(object));
+        mentions.extend(words.mentions_in(object).iter().map(|field| format!("  {shown}: {field}")));
+        if named.group.contains('.') && !named.group.ends_with(".k8s.io") {
+            custom.push(format!("  {shown}"));
+        }
+    }
+    let heading = match mentions.is_empty() {
+        true => format!("No field of the copy names the namespace {original}."),
+        false => {
+            format!("These fields of the copy name the namespace {original} or its Services, or mount what it mounts:")
+        }
+    };
+    let mut lines = [vec![String::new(), heading], mentions].concat();
+    if !custom.is_empty() {
+        lines.push(
+            "Operators get no pods for these custom resources, but may act on them outside the namespace:".to_owned(),
+        );
+        lines.extend(custom);
+    }
+    lines.push("Addresses and credentials of anything outside the cluster are still the original's.".to_owned());
+    lines.push(String::new());
+    lines
 }
 
 fn routes_traffic(named: &Named) -> bool {

@@ -12,7 +12,7 @@ use serde_json::Value;
 use super::managers::{self, ATTEMPTS};
 use super::named::{Named, Response, Writer};
 use super::outcome::Outcome;
-use super::revive;
+use super::{revive, stopped};
 use crate::error::Result;
 use crate::remote::Remote;
 
@@ -51,10 +51,17 @@ impl Restorer<'_> {
     /// Creates objects in the order that they need. The outcome of `owner`, which is created among them, is the first.
     pub async fn restore_all(
         &mut self,
-        wanted: Vec<(Named, Value)>,
+        mut wanted: Vec<(Named, Value)>,
         owner: Option<(&Named, &Value)>,
-        skipped: Vec<Outcome>,
+        mut skipped: Vec<Outcome>,
     ) -> Result<Vec<Outcome>> {
+        // The quota of a stopped copy has to be in force before anything else exists.
+        for (named, quota) in Vec::from_iter(wanted.extract_if(.., |(named, _)| stopped::is_quota(named))) {
+            skipped.push(self.restore(&named, &quota).await?.unless_failed()?);
+            if !self.writer.is_dry_run {
+                stopped::await_quota(self.remote, &named.namespace).await?;
+            }
+        }
         let objects = wanted.iter().map(|(_, it)| it).chain(owner.map(|(_, it)| it));
         let awaited: HashSet<String> = objects.map(|it| meta::uid(it).to_owned()).collect();
         let (early, later): (Vec<_>, Vec<_>) =

@@ -63,6 +63,7 @@ pub fn run_everywhere() -> Result<()> {
     let bare = fleet.machine("delta")?;
     bare.keelson("restore", &[&backup])?;
     bare.keelson("restore", &[&backup, "--namespace=shop", "--as=copy"])?;
+    bare.keelson("restore", &["--start", "copy"])?;
     assert_eq!(outcome(&bare, "copy", FIRST, OWN, "Always")?, "own");
     assert_eq!(outcome(&bare, "shop", FIRST, APP, "Always")?, "own");
     bare.keelson("images", &[&["remove", APP], &AS_TENANT[..]].concat())?;

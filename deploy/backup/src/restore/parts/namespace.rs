@@ -35,6 +35,10 @@ pub async fn restore(target: &Target<'_>, backup: &Layout, contents: &Contents, 
         let Some(earlier_volume) = object["spec"]["volumeName"].as_str() else { continue };
         let Some(record) = records.iter().find(|record| record.volume_name() == earlier_volume) else {
             // It goes on naming its earlier volume, so no pod starts on an empty one.
+            // A copy names a volume that does not exist, since the original's may be free to bind.
+            if name != original {
+                object["spec"]["volumeName"] = format!("not-copied-{earlier_volume}").into();
+            }
             let claim = meta::name(object);
             output::warn(format_args!(
                 "Warning: the backup has no data of the claim {claim}, which stays Pending until you create it anew"
@@ -75,6 +79,10 @@ pub async fn restore(target: &Target<'_>, backup: &Layout, contents: &Contents, 
         target.set_restoring(volume.name(), false).await?;
     }
     say!("Restored the namespace {name}.");
+    if name != original {
+        say!("It is stopped, and admits no pod. When nothing in it leads to the original any more, start it:\n");
+        say!("    sudo keelson restore --start {name}\n");
+    }
     Ok(())
 }
 

@@ -98,6 +98,7 @@ pub fn in_parts() -> Result<()> {
     assert_fails(keelson("restore $SAFE/one --namespace=default"), "the namespace default exists");
     let said = keelson("restore $SAFE/one --namespace=default --as=copy")?;
     assert!(said.contains("ingress/db skipped") && said.contains("job/seed skipped"), "{said}");
+    keelson("restore --start copy")?;
     assert_of_one_instant(&server, "copy", 1)?;
     assert_eq!(text_of("db --namespace=copy")?, "then\n");
     let copied = server
