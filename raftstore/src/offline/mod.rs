@@ -2,11 +2,13 @@
 //!
 //! - `raftstore snapshot status|restore`: a backup is inspected, or becomes the data of a member of a new cluster.
 //! - `raftstore recover`: the survivor of a cluster that lost its quorum becomes a cluster of one.
+//! - `raftstore get`: one key is read from a backup or from a member's files.
 //!
-//! Both make a cluster with an id that no other has, so that members of the old one are refused by it. Both are made of
+//! A restore and a recovery make a cluster with an id that no other has, so that members of the old one are refused by it. Both are made of
 //! steps of which the last one decides: cut short before it, they have changed nothing that a member would start on.
 
 mod backup_file;
+mod get;
 mod recover;
 mod restore;
 
@@ -32,6 +34,8 @@ enum Action {
     },
     /// Turn the member that survived a lost quorum into a cluster of one
     Recover(recover::Options),
+    /// Print the value of one key in a snapshot file, or in the data of a stopped member
+    Get(get::Options),
 }
 
 #[derive(Subcommand)]
@@ -46,7 +50,7 @@ impl Command {
     /// The command, when the arguments name one and not the flags of a member.
     pub fn given() -> Option<Self> {
         let first = std::env::args().nth(1)?;
-        matches!(first.as_str(), "snapshot" | "recover").then(Self::parse)
+        matches!(first.as_str(), "snapshot" | "recover" | "get").then(Self::parse)
     }
 }
 
@@ -55,6 +59,7 @@ pub fn run(command: Command) -> ExitCode {
         Action::Snapshot { action: Snapshot::Status { file } } => restore::status(&file),
         Action::Snapshot { action: Snapshot::Restore(options) } => restore::restore(&options),
         Action::Recover(options) => recover::recover(&options),
+        Action::Get(options) => get::get(&options),
     };
     match outcome {
         Ok(text) => {

@@ -28,7 +28,7 @@ use crate::journal::{Head, Journal, Reader};
 use crate::mvcc::Writer;
 use crate::raft::{Dialer, Peer, PeerTls};
 
-const CACHE: u64 = 24 << 20;
+pub(super) const CACHE: u64 = 24 << 20;
 const READ_BYTES: usize = 4 << 20;
 const TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -144,7 +144,7 @@ fn ask(options: &Options, cluster_id: u64, others: &[Peer]) -> Result<(), Error>
 }
 
 /// The state with everything that the log has, in the database that will be the next.
-fn replay(next: Arc<dyn Storage>, reader: &Reader) -> Result<(Writer, u64), Error> {
+pub(super) fn replay(next: Arc<dyn Storage>, reader: &Reader) -> Result<(Writer, u64), Error> {
     let mut writer = Writer::open(next)?;
     let mut replayed = 0;
     loop {

@@ -13,7 +13,7 @@ use keelson_cli::remote::USER_AGENT;
 use keelson_cli::{Error, Result, retry};
 use keelson_client::{Client, ClientOptions};
 use keelson_process::identity::revocation::Entry;
-use keelson_supervisor::certs::revoked;
+use keelson_supervisor::certs::revoked::{self, CANARY};
 use keelson_supervisor::cluster::{Layout, Server};
 use keelson_supervisor::files;
 use keelson_supervisor::pki::{Authority, Certificate, SigningRequest, Subject};
@@ -21,7 +21,6 @@ use tokio::time::timeout;
 
 use crate::store::api_servers;
 
-pub const CANARY: &str = "keelson:revocation-canary";
 /// The canaries of so many changes stay in the list, since other commands may still be waiting for theirs.
 const MAX_CANARIES: usize = 8;
 const TIMEOUT: Duration = Duration::from_secs(10);

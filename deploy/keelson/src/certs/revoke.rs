@@ -18,7 +18,7 @@ use keelson_supervisor::pki::{self, Certificate};
 use keelson_supervisor::store::{Access, is_witness};
 use serde_json::Value;
 
-use super::confirmation::{self, CANARY};
+use super::confirmation;
 use crate::host::person;
 
 const NODE: &str = "system:node:";
@@ -172,7 +172,7 @@ async fn undo(layout: &Layout, Target { name, key_sha256 }: &Target) -> Result<(
 
 async fn list(layout: &Layout) -> Result<()> {
     let mut lines = vec![format!("{:<36} {:<21} CERTIFICATES", "NAME", "REVOKED")];
-    for entry in revoked::read(layout).await?.0.into_iter().filter(|entry| entry.name != CANARY) {
+    for entry in revoked::read(layout).await?.0.into_iter().filter(|entry| entry.name != revoked::CANARY) {
         let time = format!("{:.0}", Timestamp::from_millisecond(entry.revoked_at).unwrap_or_default());
         let which = entry.key_sha256.map_or("all issued until then".to_owned(), |key| format!("key SHA256={key}"));
         lines.push(format!("{:<36} {time:<21} {which}", entry.name));

@@ -3,6 +3,7 @@
 mod admission;
 mod encryption;
 mod returning;
+mod revocations;
 pub mod token;
 
 use std::path::PathBuf;
@@ -114,6 +115,12 @@ pub async fn join(layout: &Layout, options: Options) -> Result<()> {
     if is_new_member {
         if cluster.is_server() {
             progress.step("Comparing the encryption of Secrets", encryption::check(layout, &cluster, &facts)).await?;
+        }
+        // Within one incarnation, the cluster's list is the later one, and may have had revocations undone.
+        if cluster.is_server()
+            && before.is_some_and(|before| before.has_store() && before.incarnation < cluster.incarnation)
+        {
+            revocations::hand_over(layout, &cluster).await?;
         }
         if let Some(aside) = keelson_supervisor::store::set_aside(layout)? {
             say!("The store that this machine had is set aside in {}. Its volumes and images stay.", aside.display());

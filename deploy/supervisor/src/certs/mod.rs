@@ -8,3 +8,4 @@ mod listener;
 pub mod renewal;
 pub mod report;
 pub mod revoked;
+pub mod surviving;

@@ -5,18 +5,28 @@
 use keelson_cli::{Error, Result};
 use keelson_process::identity::revocation::{Entry, STORE_KEY};
 
+use super::surviving;
 use crate::cluster::Layout;
 use crate::pki::Certificate;
-use crate::store::key;
+use crate::store::{Access, key};
 
+/// The common name of the certificates by which a command checks that the API servers have read its change.
+pub const CANARY: &str = "keelson:revocation-canary";
 /// With names of a usual length, this many fit into one value of the store.
 const MAX_ENTRIES: usize = 5000;
 const ATTEMPTS: usize = 5;
 
 /// With the revision at which the list was stored.
 pub async fn read(layout: &Layout) -> Result<(Vec<Entry>, i64)> {
+    read_from(&Access::own(layout)?, false).await
+}
+
+/// Does what [`read`] does, in any store. A `serializable` read needs no quorum, and may be stale.
+pub async fn read_from(access: &Access, serializable: bool) -> Result<(Vec<Entry>, i64)> {
     let what = "read the list of revoked certificates";
-    let Some((json, revision)) = key::get(layout, STORE_KEY, what).await? else { return Ok((Vec::new(), 0)) };
+    let Some((json, revision)) = key::get_from(access, STORE_KEY, what, serializable).await? else {
+        return Ok((Vec::new(), 0));
+    };
     Ok((serde_json::from_slice(&json).map_err(|error| Error::tried(what, error))?, revision))
 }
 
@@ -42,23 +52,33 @@ pub fn is_rejection(error: &keelson_client::Error) -> bool {
 
 /// Edits the list by compare-and-swap. No API server may have read it yet when this returns.
 pub async fn change(layout: &Layout, edit: impl Fn(&mut Vec<Entry>) -> Result<()>) -> Result<()> {
+    let entries = change_in(&Access::own(layout)?, edit).await?;
+    // A full disk must not keep a revocation from being confirmed.
+    if let Err(error) = surviving::remember(layout, &entries) {
+        tracing::warn!(%error, "cannot keep a copy of the list of revoked certificates");
+    }
+    Ok(())
+}
+
+/// Edits the list of any store, and returns it as it was written.
+pub(super) async fn change_in(access: &Access, edit: impl Fn(&mut Vec<Entry>) -> Result<()>) -> Result<Vec<Entry>> {
     for _ in 0..ATTEMPTS {
-        let (mut entries, revision) = read(layout).await?;
+        let (mut entries, revision) = read_from(access, false).await?;
         let before = entries.len();
         edit(&mut entries)?;
         if entries.len() > MAX_ENTRIES.max(before) {
             return Err(Error::new(format!("the list of revoked certificates is full: it has {MAX_ENTRIES} entries"))
                 .hint("see `keelson certs revoke --list`, and --undo those whose certificates have expired"));
         }
-        if write(layout, &entries, revision).await? {
-            return Ok(());
+        if write(access, &entries, revision).await? {
+            return Ok(entries);
         }
     }
     Err(Error::new("another command is changing the list of revoked certificates").hint("type the command again"))
 }
 
 /// False: the list has changed since `revision`.
-async fn write(layout: &Layout, entries: &[Entry], revision: i64) -> Result<bool> {
+async fn write(access: &Access, entries: &[Entry], revision: i64) -> Result<bool> {
     let value = serde_json::to_vec(entries).expect("entries are always JSON");
-    Ok(key::swap(layout, STORE_KEY, "write the list of revoked certificates", value, revision).await?.is_some())
+    Ok(key::swap_in(access, STORE_KEY, "write the list of revoked certificates", value, revision).await?.is_some())
 }

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use super::{Signed, record};
+use super::{Signed, record, revocations};
 use crate::cluster::{Cluster, Layout, Server, servers};
 
 const MAX_MESSAGE_BYTES: u64 = 64 << 10;
@@ -26,6 +26,9 @@ pub struct Message {
     pub statements: Vec<Signed>,
     /// Those of the latest incarnation that the sender knows.
     pub servers: Vec<Server>,
+    /// The proof of a caller that wants the [`revocations`] in place of a message.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub asks_for_revocations: Option<String>,
 }
 
 impl Message {
@@ -36,7 +39,7 @@ impl Message {
             None => Server::own(&cluster).into_iter().chain(servers::known(layout)).collect(),
         };
         let cluster_id = cluster.is_server().then(|| super::cluster_id(layout).ok()).flatten();
-        Ok(Message { cluster_id, statements: record::statements(layout)?, servers })
+        Ok(Message { cluster_id, statements: record::statements(layout)?, servers, asks_for_revocations: None })
     }
 
     pub(super) fn latest(&self) -> u64 {
@@ -80,6 +83,10 @@ pub async fn is_exchange(stream: &TcpStream) -> io::Result<bool> {
 
 /// The response comes after what was heard is kept, so that the caller can see that it is.
 pub async fn respond(layout: &Layout, mut stream: TcpStream) -> io::Result<()> {
-    receive::<Message>(&mut stream).await?.learn(layout);
+    let message = receive::<Message>(&mut stream).await?;
+    if let Some(proof) = &message.asks_for_revocations {
+        return revocations::respond(layout, stream, proof).await;
+    }
+    message.learn(layout);
     send(&mut stream, &Message::of_this_machine(layout).map_err(io::Error::other)?).await
 }

@@ -9,6 +9,7 @@ mod exchange;
 mod gossip;
 pub mod number;
 mod record;
+mod revocations;
 mod statement;
 pub mod superseded;
 mod survey;
@@ -25,6 +26,7 @@ pub use contacts::{Contacts, note_worker};
 pub use exchange::{is_exchange, receive, respond, send};
 pub use gossip::{inquire, inquire_before_start, keep, listen, machine_of, tell_others};
 pub use record::{append, check, current, forget, highest_seen, statements, successor};
+pub use revocations::revocations_of;
 pub use statement::{Cause, Signed};
 pub use survey::{Serving, survey};
 

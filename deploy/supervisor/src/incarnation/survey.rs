@@ -21,6 +21,7 @@ const MAX_MACHINES: usize = 64;
 
 /// A server that shows a sign of life.
 pub struct Serving {
+    pub server: Server,
     pub address: SocketAddr,
     /// If not, the CA has been rotated since, and the backup's can supersede nothing.
     pub has_backups_ca: bool,
@@ -92,7 +93,7 @@ async fn probe(server: Server, network: Network, may_serve: bool, ca: &[u8]) -> 
         return None;
     }
     let address = open.into_iter().flatten().next().or((with_ca || with_any).then(|| at(own.api)))?;
-    Some(Serving { address, has_backups_ca: !has_other_ca })
+    Some(Serving { server, address, has_backups_ca: !has_other_ca })
 }
 
 /// Without credentials, since those of the backup may have expired.

@@ -23,6 +23,7 @@ use tonic::transport::{Channel, ClientTlsConfig, Identity};
 
 use crate::cluster::{self, Cluster, Layout, servers, url};
 use crate::files;
+use crate::pki::{Authority, SigningRequest, Subject};
 
 /// Each endpoint is asked so much later than the one before it: the nearest is taken if it is well.
 const STAGGER: Duration = Duration::from_millis(50);
@@ -107,6 +108,17 @@ impl Access {
         let others = servers::known(layout).into_iter().map(|server| url(server.address, server.ports().store_client));
         let endpoints = (0..cluster.members).map(|index| cluster.client_url(index)).chain(others).collect();
         Ok(Self { endpoints, tls: Some(Credentials::read(&layout.identity("operator"))?), is_given: false })
+    }
+
+    /// Returns the access to these members for a machine that has the key of their CA in `layout`, but no identity of their
+    /// incarnation. It signs itself an operator's certificate, which is not stored.
+    pub fn with_authority(layout: &Layout, endpoints: Vec<String>, incarnation: u64) -> Result<Self> {
+        let (common_name, organizations) = ("keelson:operator".to_owned(), vec!["system:masters".to_owned()]);
+        let SigningRequest { key, pem } = SigningRequest::new(&common_name)?;
+        let subject = Subject { common_name, organizations, incarnation, ..Subject::default() };
+        let certificate = Authority::ensure(layout)?.sign(&pem, &subject)?.into_bytes();
+        let ca = files::read(&layout.pki_file("ca", "crt"))?;
+        Ok(Self { endpoints, tls: Some(Credentials { ca, certificate, key: key.into_bytes() }), is_given: true })
     }
 
     pub async fn connect(&self, url: &str) -> Result<Channel> {

@@ -11,7 +11,7 @@ mod sealed;
 mod snapshot;
 
 pub use access::{Access, Endpoints, Report, is_witness, members, of_servers, refused};
-pub use aside::set_aside;
+pub use aside::{member_directories, set_aside};
 pub use pages::each_pair;
 pub use sealed::SealedKey;
 pub use snapshot::{Restore, download, hash_and_revision, raftstore, restore_alone, snapshot_status};

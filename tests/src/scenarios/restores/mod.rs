@@ -1,6 +1,7 @@
 //! What a restore must bring back, and what it must not: hand-made volumes, running copies, and revoked users.
 
 mod hand_made;
+mod revocations;
 mod stopped_copies;
 
 use serde_json::{Value, json};
@@ -9,9 +10,10 @@ use super::World;
 use super::machines::IMAGE;
 use crate::harness::{Machine, Result, Scenario, program};
 
-pub const SCENARIOS: [Scenario<World>; 2] = [
+pub const SCENARIOS: [Scenario<World>; 3] = [
     Scenario::apart("restores-of-hand-made-volumes", hand_made::are_copied_and_restored).slow(),
     Scenario::apart("restores-of-copies-are-stopped", stopped_copies::until_they_are_started).slow(),
+    Scenario::apart("restores-keep-revocations", revocations::of_every_surviving_store).slow(),
 ];
 
 /// A directory that all machines have. It has a passphrase, and takes the backups.

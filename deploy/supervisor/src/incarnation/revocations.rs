@@ -1,0 +1,68 @@
+//! A restore asks the servers that still run for their lists of revoked certificates, before it supersedes them.
+//!
+//! The request is an [`exchange`](super::exchange), because the store of a single server listens only on loopback. Both sides have
+//! the cluster's sealing secret, also after a rotation of the CA. The request proves that, and the response is sealed with it.
+
+use std::io;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use keelson_cli::{Error, Result, in_time};
+use keelson_process::identity::revocation::Entry;
+use sha2::{Digest, Sha256};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+
+use super::exchange::{Message, send};
+use crate::certs::revoked;
+use crate::cluster::{Layout, Server, url};
+use crate::files::seal;
+use crate::keys;
+use crate::store::Access;
+
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// The list is one value of the store, which is smaller than this.
+const MAX_RESPONSE_BYTES: u64 = 4 << 20;
+
+/// Whoever overhears the proof can only get the sealed list again.
+fn proof(secret: &str) -> String {
+    hex::encode(Sha256::digest(format!("a request for the revoked certificates\0{}", secret.trim())))
+}
+
+/// Returns the list of a server that runs. `backup` is unpacked, and `incarnation` is the latest one that is known.
+pub async fn revocations_of(server: Server, backup: &Layout, incarnation: u64) -> Result<Vec<Entry>> {
+    let secret = keys::sealing_secret(backup)?;
+    if let Ok(entries) = in_time("ask its supervisor", TIMEOUT, ask(server, &secret)).await {
+        return Ok(entries);
+    }
+    // The supervisor may hang, or be of an earlier release. The store is open to other machines if the cluster has several servers.
+    let access = Access::with_authority(backup, vec![url(server.address, server.ports().store_client)], incarnation)?;
+    Ok(revoked::read_from(&access, true).await?.0)
+}
+
+async fn ask(server: Server, secret: &str) -> io::Result<Vec<Entry>> {
+    let mut stream = TcpStream::connect(SocketAddr::new(server.address, server.ports().certificates)).await?;
+    send(&mut stream, &Message { asks_for_revocations: Some(proof(secret)), ..Message::default() }).await?;
+    let (mut sealed, mut json) = (Vec::new(), Vec::new());
+    stream.take(MAX_RESPONSE_BYTES).read_to_end(&mut sealed).await?;
+    seal::open(&sealed[..], &mut json, secret.trim())?;
+    Ok(serde_json::from_slice(&json)?)
+}
+
+/// Sends this server's list to a caller who has given the right proof. It needs no quorum.
+pub(super) async fn respond(layout: &Layout, mut stream: TcpStream, given_proof: &str) -> io::Result<()> {
+    let sealed_list = async {
+        let secret = keys::sealing_secret(layout)?;
+        // The hashes are compared, so that the time of the comparison tells nothing about the proof.
+        if Sha256::digest(given_proof) != Sha256::digest(proof(&secret)) {
+            return Err(Error::new("the caller does not have the cluster's secret"));
+        }
+        let access = Access::own(layout)?;
+        let (entries, _) = revoked::read_from(&access, true).await?;
+        let (json, mut sealed) = (serde_json::to_vec(&entries).expect("entries are always JSON"), Vec::new());
+        seal::seal(&json[..], &mut sealed, secret.trim(), 1).map_err(|error| Error::tried("seal the list", error))?;
+        Ok(sealed)
+    };
+    stream.write_all(&sealed_list.await.map_err(io::Error::other)?).await?;
+    stream.shutdown().await
+}
