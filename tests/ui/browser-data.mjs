@@ -1,13 +1,16 @@
 // Drives the views Data and Cluster against a cluster of two nodes, with real backups, a standby copy, a move and a rollout.
 
 import assert from "node:assert/strict";
-import { execFile } from "node:child_process";
+import { execFile, execSync } from "node:child_process";
 import { mkdirSync, writeFileSync } from "node:fs";
 import { promisify } from "node:util";
 import { apply, drive, IMAGE, KEELSON, kubectl, NAMESPACE, serve, shoot } from "./driver.mjs";
 
 const { KEELSON_ROOT } = process.env;
 const PASSPHRASE = `--passphrase-file=${KEELSON_ROOT}/passphrase`;
+/** A file system on a loop device, because a backup on the volumes' own disk is not green. */
+const OTHER_DISK = `${KEELSON_ROOT}/other-disk`;
+const BACKUPS = `${OTHER_DISK}/backups`;
 const keelson = (words) => promisify(execFile)(KEELSON, words.split(" "));
 
 /** Creates a claim, and a pod on node-1 that has written so many MiB to it. */
@@ -30,12 +33,12 @@ async function withData(page, url) {
   await page.goto(url.href);
   await page.getByText("Store members").waitFor();
   await page.keyboard.press("d");
-  await backup("orders").locator(".bad", { hasText: "Never" }).waitFor();
+  await backup("orders").locator(".busy", { hasText: "Never" }).waitFor();
   await backup("cache").getByText("Opted out").waitFor();
   await use("uploads").getByText("24Mi of 400Mi").waitFor();
   await page.locator("#schedules .busy", { hasText: "no backup leaves" }).waitFor();
 
-  await keelson(`backup ${KEELSON_ROOT}/backups --volumes --every=6h ${PASSPHRASE}`);
+  await keelson(`backup ${BACKUPS} --volumes --every=6h ${PASSPHRASE}`);
   await backup("orders").locator(".good", { hasText: "ago" }).waitFor();
   await verified("orders").locator(".good", { hasText: "ago" }).waitFor();
   await page.locator("#schedules li", { hasText: "Scheduled backups by node-1" }).locator(".good").waitFor();
@@ -61,6 +64,29 @@ async function withData(page, url) {
   await page.locator("#title", { hasText: "invoices" }).waitFor();
 }
 
+async function withLostBackups(page, url) {
+  const row = (name) => page.locator("#claims tr", { has: page.getByRole("button", { name }) });
+  const backup = (name) => row(name).locator("td").nth(3);
+  const newest = () => execSync(`ls ${BACKUPS}/keelson_* | tail -1`, { encoding: "utf8" }).trim();
+  await keelson("backup --now");
+  await page.goto(`${url.origin}/?view=data&namespace=${NAMESPACE}${url.hash}`);
+  await backup("invoices").locator(".good").waitFor();
+
+  execSync(
+    `for pack in $(find ${BACKUPS} -path '*_invoices_*' -size +1M); do echo damage | dd of=$pack bs=1 seek=5000 conv=notrunc status=none; done`,
+  );
+  await assert.rejects(keelson(`backup verify ${newest()} ${PASSPHRASE}`));
+  await backup("invoices").locator(".bad", { hasText: "Damaged" }).waitFor();
+  assert.equal(await row("invoices").locator(".good").count(), 0, "a damaged backup is not verified");
+  await backup("orders").locator(".good").waitFor();
+
+  execSync(`rm ${BACKUPS}/keelson_*`);
+  await assert.rejects(keelson("backup"));
+  await backup("orders").locator(".bad", { hasText: "Missing" }).waitFor();
+  await backup("orders").getByText(BACKUPS).waitFor();
+  await shoot(page, "data-lost");
+}
+
 async function withMachines(page, url) {
   await page.goto(`${url.origin}/?view=cluster${url.hash}`);
   const version = (await keelson("--version")).stdout.split(" ")[1].trim();
@@ -78,8 +104,8 @@ async function withMachines(page, url) {
 
 async function asTenant(page, url) {
   await page.goto(`${url.origin}/?view=data&namespace=${NAMESPACE}${url.hash}`);
-  await page.locator("#claims tr", { hasText: "orders" }).getByText("Unknown").waitFor();
-  assert.equal(await page.locator("#data .good, #data .bad").count(), 0, "what is unknown is neither good nor bad");
+  await page.locator("#claims tr", { hasText: "orders" }).locator(".bad", { hasText: "Missing" }).waitFor();
+  assert.doesNotMatch(await page.locator("#claims").textContent(), /keelson_/, "a team learns no file's name");
   await page.keyboard.press("c");
   await page.getByText("Only an administrator").waitFor();
 }
@@ -91,9 +117,13 @@ claim("uploads", "standard", 24);
 claim("cache", "standard", 1);
 kubectl("annotate pvc cache keelson.dev/backup=false");
 
+execSync(`mkdir ${OTHER_DISK} && mkfs.ext4 -q ${OTHER_DISK}.img 300M && mount -o loop ${OTHER_DISK}.img ${OTHER_DISK}`);
+
 await drive(async (play) => {
   const url = await serve();
   await play(withData, url);
+  await play(withLostBackups, url);
   await play(asTenant, await serve("--as=annika", "-n", NAMESPACE));
+  await keelson("backup --now");
   await play(withMachines, url);
-});
+}).finally(() => execSync(`umount --lazy ${OTHER_DISK}`));

@@ -148,24 +148,22 @@ f: "\u202e"`;
   assert.equal([...linesOf(object)].map((line) => line.join("")).join("\n"), expected);
 });
 
-test("only a recent backup of a claim is good, and what is unknown is never called good or bad", () => {
-  const day = 86400;
-  const verdict = (claim) => backupOf({ volume: "v", isVolumeKnown: true, node: "a", ...claim }, 10 * day * 1000);
-  assert.equal(verdict({ lastBackup: time(9 * day) }).health, "good");
-  assert.equal(verdict({ lastBackup: time(7 * day) }).health, "busy");
-  assert.equal(verdict({ lastBackup: "no time" }).health, "busy");
-  assert.deepEqual(verdict({}), { health: "bad", text: "Never" });
-  for (const [claim, text] of [
-    [{ isVolumeKnown: false }, "Unknown"],
-    [{ isVolumeKnown: false, volume: null }, "No data yet"],
-    [{ optsOut: true, lastBackup: time(9 * day) }, "Opted out"],
-    [{ node: null }, "Not a local volume"],
+test("a backup has the colour of its state, and what is unknown is never called good or bad", () => {
+  for (const [state, severity, health, text] of [
+    ["Never", "warning", "busy", "Never"],
+    ["Missing", "error", "bad", "Missing"],
+    ["Damaged", "error", "bad", "Damaged"],
+    ["OptedOut", "none", "idle", "Opted out"],
   ]) {
-    assert.deepEqual(verdict(claim), { health: "idle", text });
+    assert.deepEqual(backupOf({ backup: { state, severity } }), { health, text });
   }
+  assert.deepEqual(backupOf({ backup: null }), { health: "idle", text: "Unknown" });
+  const good = { backup: { state: "Verified", severity: "good" }, lastBackup: time(2), readBack: time(1) };
+  assert.deepEqual(backupOf(good), { health: "good", text: "", since: 2000 });
+  assert.deepEqual(verificationOf(good), { health: "good", text: "", since: 1000 });
   assert.equal(verificationOf({}), null);
-  assert.equal(verificationOf({ lastBackup: time(1) }).health, "busy");
-  assert.equal(verificationOf({ lastBackup: time(2), readBack: time(1) }).since, 1000);
+  assert.equal(verificationOf({ ...good, readBack: null }).health, "busy");
+  assert.equal(verificationOf({ ...good, backup: { state: "Failed", severity: "error" } }).health, "busy");
 });
 
 test("a standby is good only if it would take over, and a lost volume is bad", () => {

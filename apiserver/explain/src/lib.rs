@@ -6,6 +6,7 @@
 #![forbid(unsafe_code)]
 
 pub mod advisers;
+mod backups;
 mod budgets;
 mod flows;
 mod memory;
@@ -32,7 +33,7 @@ pub use trace::trace;
 pub use view::spans::for_server as spans;
 pub use why::why;
 #[doc(hidden)]
-pub use {flows::flows, view::machines::ask_supervisor, view::servers::for_server as observed};
+pub use {backups::backups, flows::flows, view::machines::ask_supervisor, view::servers::for_server as observed};
 
 /// What the handlers share.
 #[derive(Default)]

@@ -3,6 +3,7 @@
 //! The cluster is private to this module and those below it, so `why`, `plan` and `trace` have no other way to an object. What a
 //! decision needs of objects that the caller may not read, it gets from [`sealed`].
 
+mod backups;
 pub mod components;
 pub mod history;
 pub mod machines;

@@ -54,6 +54,7 @@ pub(super) enum Handler {
 pub(super) enum Keelson {
     Why,
     Flows,
+    Backups,
     Observed,
     Plan,
     Trace,
@@ -132,6 +133,7 @@ static ROUTES: &[Route] = {
         route(Get, Is("/keelson/v1/why"), Handler::Keelson(Keelson::Why), SEARCH),
         route(Get, Is("/keelson/v1/why/observed"), Handler::Keelson(Keelson::Observed), LARGE),
         route(Get, Is("/keelson/v1/flows"), Handler::Keelson(Keelson::Flows), SEARCH),
+        route(Get, Is("/keelson/v1/backups"), Handler::Keelson(Keelson::Backups), SEARCH),
         route(Post, Is("/keelson/v1/plan"), Handler::Keelson(Keelson::Plan), SIMULATION),
         route(Get, Is("/keelson/v1/trace"), Handler::Keelson(Keelson::Trace), SEARCH),
         route(Get, Is("/keelson/v1/trace/spans"), Handler::Keelson(Keelson::Spans), LARGE),

@@ -1,12 +1,13 @@
-//! `keelson volumes`: where each claim's data is, how much it is, when it was last backed up, and which retired copies the nodes keep.
+//! `keelson volumes`: where each claim's data is, how much it is, the state of its backups, and which retired copies the nodes keep.
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
 use clap::Args;
 use futures::StreamExt as _;
+use jiff::Timestamp;
+use keelson_backup_state::{ClaimReport, Report, Severity};
 use keelson_objects::meta;
-use keelson_objects::storage::backups::{self, BACKUP, LAST_BACKUP, READ_BACK};
 use keelson_objects::storage::directories::NODE;
 use keelson_volume::moves::{self, Stage};
 use keelson_volume::retired::Retired;
@@ -19,7 +20,7 @@ use serde_json::{Value, json};
 use crate::error::{Result, in_time};
 use crate::history::when;
 use crate::output::{self, Format};
-use crate::remote::{self, Remote};
+use crate::remote::{self, Remote, keelson_path};
 
 const NODE_TIMEOUT: Duration = Duration::from_secs(5);
 /// After a node's power cut, each idle connection that the API server still has to it fails one request.
@@ -44,8 +45,10 @@ pub(crate) struct Claim {
     requested: Option<String>,
     node: Option<String>,
     used_bytes: Option<u64>,
+    /// This is `None` if the last backup is missing or damaged.
     last_backup: Option<String>,
     read_back: Option<String>,
+    backup: Option<Report>,
     #[serde(skip_serializing_if = "Option::is_none")]
     standby: Option<Summary>,
     #[serde(rename = "move", skip_serializing_if = "Option::is_none")]
@@ -53,9 +56,6 @@ pub(crate) struct Claim {
     /// This is false for a claim that is not bound, and for a user who may not read PersistentVolumes.
     #[serde(skip)]
     pub is_volume_known: bool,
-    /// The claim itself asks to be left out of backups.
-    #[serde(skip)]
-    pub opts_out: bool,
 }
 
 /// A move of the claim's volume that is requested or under way.
@@ -80,12 +80,13 @@ impl Moving {
 }
 
 impl Claim {
-    pub const COLUMNS: [&str; 3] = ["Node", "Used", "Last backup"];
+    pub const COLUMNS: [&str; 4] = ["Node", "Used", "Backup", "Last backup"];
 
-    pub fn cells(&self) -> [String; 3] {
-        let last_backup =
-            self.last_backup.as_deref().map(when::shown).or(self.is_volume_known.then(|| "never".to_owned()));
-        [self.node.clone(), self.used_bytes.map(output::size), last_backup]
+    pub fn cells(&self) -> [String; 4] {
+        let has_none = self.backup.as_ref().is_some_and(|it| it.taken.is_none() && it.severity != Severity::None);
+        let last_backup = self.last_backup.as_deref().map(when::shown).or(has_none.then(|| "never".to_owned()));
+        let state = self.backup.as_ref().map(|backup| backup.state.to_string());
+        [self.node.clone(), self.used_bytes.map(output::size), state, last_backup]
             .map(|cell| cell.unwrap_or(UNKNOWN.to_owned()))
     }
 }
@@ -95,9 +96,22 @@ pub(crate) struct List {
     pub items: Vec<Value>,
 }
 
-/// Returns true if a claim or a namespace asks to be left out of backups.
-pub(crate) fn opts_out(object: &Value) -> bool {
-    backups::opts_out(meta::label(object, BACKUP), meta::annotation(object, BACKUP))
+#[derive(Deserialize)]
+struct Backups {
+    claims: Vec<ClaimReport>,
+}
+
+/// Returns the backup states of the claims. The API server also tells them to a user who may not read PersistentVolumes. If it is of
+/// an earlier release, they are derived here from the volumes that the user could list.
+async fn backups(remote: &Remote, namespace: &str, claims: &[Value], volumes: &[Value]) -> Vec<ClaimReport> {
+    match remote.get(&keelson_path("backups", &[("namespace", namespace)])).await {
+        Ok(Backups { claims }) => claims,
+        Err(_) if volumes.is_empty() => Vec::new(),
+        Err(_) => {
+            let namespaces: List = remote.get("/api/v1/namespaces").await.unwrap_or_default();
+            ClaimReport::of_all(claims, volumes, &namespaces.items, Timestamp::now())
+        }
+    }
 }
 
 /// An empty namespace stands for all.
@@ -105,6 +119,9 @@ pub(crate) async fn claims(remote: &Remote, namespace: &str) -> Result<Vec<Claim
     let within = if namespace.is_empty() { String::new() } else { format!("/namespaces/{namespace}") };
     let listed: List = remote.get(&format!("/api/v1{within}/persistentvolumeclaims")).await?;
     let volumes: List = remote.get("/api/v1/persistentvolumes").await.unwrap_or_default();
+    let backups = backups(remote, namespace, &listed.items, &volumes.items).await;
+    let backups: HashMap<_, _> = backups.iter().map(|it| ((&*it.namespace, &*it.name), &it.report)).collect();
+    let in_seconds = |time: Timestamp| format!("{time:.0}");
     let volumes: HashMap<_, _> =
         volumes.items.iter().filter_map(|it| Some((it["spec"]["claimRef"]["uid"].as_str()?, it))).collect();
     let has_standbys = volumes.values().any(|volume| meta::label(volume, keelson_volume::standby::NODE).is_some());
@@ -117,6 +134,7 @@ pub(crate) async fn claims(remote: &Remote, namespace: &str) -> Result<Vec<Claim
     for claim in &listed.items {
         let volume = volumes.get(meta::uid(claim)).copied().unwrap_or(&Value::Null);
         let state = Volume::of_value(volume);
+        let backup = backups.get(&(meta::namespace(claim), meta::name(claim))).copied();
         nodes.extend(meta::label(volume, NODE));
         claims.push(Claim {
             namespace: meta::namespace(claim).to_owned(),
@@ -127,12 +145,12 @@ pub(crate) async fn claims(remote: &Remote, namespace: &str) -> Result<Vec<Claim
             requested: text(&claim["spec"]["resources"]["requests"]["storage"]),
             node: meta::label(volume, NODE).map(str::to_owned),
             used_bytes: None,
-            last_backup: meta::annotation(volume, LAST_BACKUP).map(str::to_owned),
-            read_back: meta::annotation(volume, READ_BACK).map(str::to_owned),
+            last_backup: backup.and_then(Report::last_whole_backup).map(in_seconds),
+            read_back: backup.and_then(|backup| backup.read_back).map(in_seconds),
+            backup: backup.cloned(),
             standby: Summary::of(volume, find_node, keelson_objects::time::now().as_second()),
             moving: Moving::of(&state.moves),
             is_volume_known: !volume.is_null(),
-            opts_out: opts_out(claim),
         });
     }
     let measure = async |node: &str| (node.to_owned(), used_bytes(remote, node).await);
@@ -198,7 +216,7 @@ async fn retired(remote: &Remote, namespace: &str) -> Vec<RetiredOn> {
 }
 
 fn time_of(second: i64) -> String {
-    when::shown(&jiff::Timestamp::from_second(second).unwrap_or_default().to_string())
+    when::shown(&Timestamp::from_second(second).unwrap_or_default().to_string())
 }
 
 fn last_check(checks: Checks) -> String {
@@ -230,7 +248,8 @@ pub async fn volumes(common: &remote::Options) -> Result<()> {
     let (claims, retired) = futures::join!(claims(&remote, namespace), retired(&remote, namespace));
     let claims = claims?;
     let row = |claim: Claim| {
-        let [node, used, last_backup] = claim.cells();
+        let [node, used, backup, last_backup] = claim.cells();
+        let Report { place, seen, .. } = claim.backup.unwrap_or_default();
         let class = claim.storage_class.unwrap_or(UNKNOWN.to_owned());
         let protected = claim
             .standby
@@ -245,10 +264,13 @@ pub async fn volumes(common: &remote::Options) -> Result<()> {
             node,
             used,
             claim.requested.unwrap_or_default(),
+            backup,
             last_backup,
             class,
             standby.unwrap_or(UNKNOWN.to_owned()),
             claim.read_back.as_deref().map_or(UNKNOWN.to_owned(), when::shown),
+            place.map_or(UNKNOWN.to_owned(), |place| place.to_string()),
+            seen.map_or(UNKNOWN.to_owned(), |time| time_of(time.as_second())),
             checked.unwrap_or(UNKNOWN.to_owned()),
             protected.unwrap_or(UNKNOWN.to_owned()),
         ]
@@ -260,10 +282,13 @@ pub async fn volumes(common: &remote::Options) -> Result<()> {
         "NODE",
         "USED",
         "REQUESTED",
+        "BACKUP",
         "LAST BACKUP",
         "CLASS",
         "STANDBY",
         "READ BACK",
+        "BACKUP PLACE",
+        "BACKUP SEEN",
         "CHECKED",
         "PROTECTED",
     ];

@@ -7,6 +7,7 @@
 //! What no check explains is reported as a [symptom](symptoms), with what was ruled out. The [`timeline`] adds what changed before it.
 
 mod admission;
+mod backups;
 mod between_nodes;
 mod causes;
 mod changes;
@@ -67,6 +68,7 @@ pub struct Report {
     #[serde(skip_serializing_if = "Option::is_none")]
     allowed: Option<bool>,
     causes: Vec<Problem>,
+    warnings: Vec<backups::Warning>,
     notes: Vec<String>,
 }
 
@@ -112,6 +114,8 @@ fn report(
         (Some(object), _) => network::connection::between(&inquiry, object, parameters)?,
     };
     between_nodes::add_to(&inquiry, object, &mut finding.problems);
+    let backups = if allowed.is_none() { backups::check(&inquiry, object, namespace) } else { Default::default() };
+    finding.problems.extend(backups.problems);
     let mut causes =
         finding::merged(view, nodes::store(&inquiry, object.is_none()).into_iter().chain(finding.problems));
     if object.is_none() {
@@ -135,7 +139,15 @@ fn report(
         }
     }
     let (object, healthy) = (object.map(Meta::to_ref), causes.is_empty());
-    Ok(Report { object, state: finding.state, healthy, allowed, causes, notes: view.notes() })
+    Ok(Report {
+        object,
+        state: finding.state,
+        healthy,
+        allowed,
+        causes,
+        warnings: backups.warnings,
+        notes: view.notes(),
+    })
 }
 
 /// Returns `None` if the object does not have the form of its kind.

@@ -192,12 +192,14 @@ pub fn budget(inquiry: &Inquiry, budget: &Budget) -> Finding {
 }
 
 pub fn backups(inquiry: &Inquiry) -> Vec<Problem> {
-    let failing = |Backups { node, kind, last_good, problem }| {
+    let failing = |lease: &Entry| {
+        let Backups { node, kind, last_good, problem } = Backups::of(lease)?;
         let age = last_good.map(|time| Age(inquiry.now.duration_since(time).as_secs()));
-        Some(BackupsFailing(kind.clone(), age, problem?).at(Ref::new("Node", "", &node)).keyed(kind))
+        // One server may take the backups of several schedules.
+        Some(BackupsFailing(kind, age, problem?).at(Ref::new("Node", "", &node)).keyed(lease.name()))
     };
     let leases = inquiry.entries_if_allowed(backups::LEASES, backups::NAMESPACE);
-    leases.iter().filter_map(|lease| Backups::of(lease)).filter_map(failing).collect()
+    leases.iter().filter_map(|lease| failing(lease)).collect()
 }
 
 /// While the store takes no writes, that is the cause of most other trouble.

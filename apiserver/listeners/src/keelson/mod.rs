@@ -35,6 +35,7 @@ pub(super) async fn respond(
         Keelson::Spans => json(&explain::spans(&caller, &gate.explain, &parameters).await?),
         Keelson::Why => json(&explain::why(caller, &gate.explain, &gate.runtime, parameters).await?),
         Keelson::Flows => json(&explain::flows(caller, &gate.explain, &gate.runtime, parameters).await?),
+        Keelson::Backups => json(&explain::backups(caller, &gate.explain, &gate.runtime, parameters).await?),
         Keelson::Observed => json(&explain::observed(&caller)?),
         Keelson::Plan => {
             let payload = payload.ok_or_else(|| StatusError::internal("the route has no budget for a body"))?;

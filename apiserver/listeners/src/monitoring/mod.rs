@@ -4,6 +4,7 @@
 //! them ([`relay`]), because it authorizes from its cache, even while the store has no quorum. [`discovery`] makes the Services by
 //! which kube-prometheus finds these ports, and those of the nodes' proxies.
 
+mod backups;
 mod discovery;
 mod relay;
 mod resources;

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use apiserver_core::backups::{self, Backups};
 use keelson_process::metrics::{Gauges, Metrics};
 use keelson_wire::etcdserverpb::{StatusRequest, maintenance_client::MaintenanceClient};
 
@@ -29,16 +28,6 @@ static OBJECT_MEMORY_LIMIT: Gauges = Gauges::new(
 );
 static UNAVAILABLE: Gauges =
     Gauges::new("aggregator_unavailable_apiservice", "Whether an extension API server is unavailable", &["name"]);
-static LAST_BACKUP: Gauges = Gauges::new(
-    "keelson_apiserver_backup_last_success_timestamp_seconds",
-    "When a server took its last good automatic backup",
-    &["node", "kind"],
-);
-static FAILING_BACKUPS: Gauges = Gauges::new(
-    "keelson_apiserver_backup_failing",
-    "Whether a server's automatic backups fail or are overdue",
-    &["node", "kind"],
-);
 
 pub fn register(metrics: &Metrics, pipeline: &Arc<Pipeline>) {
     let (pipeline, remotes) = (Arc::downgrade(pipeline), Remotes::default());
@@ -53,25 +42,12 @@ pub fn register(metrics: &Metrics, pipeline: &Arc<Pipeline>) {
         let usage = pipeline.cache.memory().usage();
         OBJECT_MEMORY.set(&[], usage.used as f64);
         OBJECT_MEMORY_LIMIT.set(&[], usage.limit as f64);
-        measure_backups(&pipeline);
+        super::backups::measure(&pipeline);
         UNAVAILABLE.clear();
         for remote in remotes.all(&pipeline.cluster()) {
             UNAVAILABLE.set(&[&remote.name], u8::from(!remote.is_available).into());
         }
     });
-}
-
-fn measure_backups(pipeline: &Pipeline) {
-    LAST_BACKUP.clear();
-    FAILING_BACKUPS.clear();
-    let Some(leases) = pipeline.registry.served_resource(backups::LEASES.0, backups::LEASES.1) else { return };
-    let leases = pipeline.cache.snapshot(&leases);
-    for Backups { node, kind, last_good, problem } in
-        leases.in_namespace(backups::NAMESPACE).filter_map(|it| Backups::of(it))
-    {
-        LAST_BACKUP.set(&[&node, &kind], last_good.map_or(0, |time| time.as_second()) as f64);
-        FAILING_BACKUPS.set(&[&node, &kind], u8::from(problem.is_some()).into());
-    }
 }
 
 pub async fn measure_size(store: &Store) {

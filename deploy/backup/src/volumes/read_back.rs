@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use keelson_cli::{Error, Result, output};
 use keelson_copier::Kind;
 use keelson_supervisor::cluster::Layout;
@@ -17,6 +17,8 @@ use crate::workspace;
 
 /// Each pack is read again within so many runs.
 const RUNS: usize = 28;
+/// The queue of a repository that no schedule has read for this long is dropped.
+const FORGET_AFTER: SignedDuration = SignedDuration::from_hours(100 * 24);
 
 /// A repository's packs, each with the time at which it was last read, and the least recently read first.
 type Queue = Vec<(String, Timestamp)>;
@@ -24,25 +26,26 @@ type Queue = Vec<(String, Timestamp)>;
 /// Notes in each record since when all of it has been read back, or the damage that makes it partial.
 pub async fn read_back(layout: &Layout, objects: &Objects<'_>, contents: &mut Contents) {
     let file = workspace::state(layout).join("read-back.json");
-    let (mut earlier, mut queues) =
-        (files::json::<BTreeMap<String, Queue>>(&file).unwrap_or_default(), BTreeMap::new());
-    for record in &mut contents.records {
-        let mut queue = earlier.remove(&record.repository).unwrap_or_default();
-        if let Err(error) = of_volume(objects, record, &mut queue).await {
+    let mut queues = files::json::<BTreeMap<String, Queue>>(&file).unwrap_or_default();
+    for record in contents.records.iter_mut().filter(|record| record.copied.is_ok()) {
+        if let Err(error) = of_volume(objects, record, &mut queues).await {
             record.add_flaw(format!("it cannot be read back: {error:.1000}", error = error.to_string()));
         }
-        queues.insert(record.repository.clone(), queue);
     }
+    let now = Timestamp::now();
+    queues.retain(|_, queue| queue.last().is_some_and(|(_, time)| now.duration_since(*time) < FORGET_AFTER));
     if let Err(error) = files::write(&file, serde_json::json!(queues).to_string().as_bytes(), 0o600) {
         output::warn(format_args!("Warning: the next backup reads the same data back again: {error}"));
     }
 }
 
-async fn of_volume(objects: &Objects<'_>, record: &mut Record, queue: &mut Queue) -> Result<()> {
-    if record.copied.is_err() {
-        return Ok(());
-    }
+async fn of_volume(objects: &Objects<'_>, record: &mut Record, queues: &mut BTreeMap<String, Queue>) -> Result<()> {
     let (repository, now) = (Repository::new(objects, &record.repository, Rights::Read), Timestamp::now());
+    // Two schedules may have repositories of the same path at their destinations. The name of a key file is unique.
+    let key_file = repository.list(Kind::Key).await?.into_iter().map(|(id, _)| id).min().unwrap_or_default();
+    // An earlier release has stored the queue under the path alone.
+    let earlier = queues.remove(&record.repository).unwrap_or_default();
+    let queue = queues.entry(format!("{}@{key_file:.16}", record.repository)).or_insert(earlier);
     let packs = repository.list(Kind::Pack).await?.into_iter().map(|(id, _)| id).collect();
     for id in take_due(queue, packs) {
         if !repository.is_intact(&id).await? {

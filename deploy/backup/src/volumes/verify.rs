@@ -9,8 +9,8 @@ use crate::claims::note_verified;
 use crate::objects::Objects;
 
 /// Reads all data of a backup's volumes, and fails if it is damaged or partial.
-pub async fn verify(layout: &Layout, shelf: &Shelf, _name: &str, contents: &Contents) -> Result<()> {
-    let (objects, mut problems, mut whole) = (Objects::open(shelf)?, contents.flaws(), Vec::new());
+pub async fn verify(layout: &Layout, shelf: &Shelf, name: &str, contents: &Contents) -> Result<()> {
+    let (objects, mut problems, mut results) = (Objects::open(shelf)?, contents.flaws(), Vec::new());
     for record in &contents.records {
         output::lines([format!("Volume:    {}", record.summary())])?;
         let Ok(copied) = &record.copied else { continue };
@@ -20,11 +20,10 @@ pub async fn verify(layout: &Layout, shelf: &Shelf, _name: &str, contents: &Cont
             shelf.location(&record.repository)
         )])?;
         let found = find_damage(&objects, record).await.unwrap_or_else(|error| vec![error.to_string()]);
-        whole.extend((found.is_empty() && copied.flaws.is_empty()).then_some(record));
         problems.extend(found.iter().map(|line| format!("{}: {line}", record.title())));
+        results.extend(copied.flaws.is_empty().then_some((record, found)));
     }
-    // This machine need not have the cluster.
-    let _ = note_verified(layout, &whole).await;
+    note_verified(layout, shelf, name, &results).await;
     for saved in &contents.images {
         output::lines([format!("Image:     {}", saved.summary())])?;
         if saved.flaw.is_none() {

@@ -50,7 +50,15 @@ struct Report {
     state: String,
     allowed: Option<bool>,
     causes: Vec<Cause>,
+    warnings: Vec<Warning>,
     notes: Vec<String>,
+}
+
+#[derive(Deserialize)]
+struct Warning {
+    object: Ref,
+    message: String,
+    next: String,
 }
 
 #[derive(Default, Deserialize)]
@@ -141,12 +149,19 @@ fn lines(report: &Report) -> Vec<String> {
     let mut lines = match &report.object {
         Some(object) if report.causes.is_empty() => vec![format!("{object} {}.", report.state)],
         Some(object) => in_full(object, report),
-        None if report.causes.is_empty() => vec![format!("Nothing is wrong in {}.", report.state)],
+        None if report.causes.is_empty() && report.warnings.is_empty() => {
+            vec![format!("Nothing is wrong in {}.", report.state)]
+        }
+        None if report.causes.is_empty() => vec![format!("Data is at risk in {}.", report.state)],
         None => {
             let width = report.causes.iter().map(|cause| namespace(cause).len()).max().unwrap_or(0);
             report.causes.iter().map(|cause| in_one_line(cause, width)).collect()
         }
     };
+    for alike in report.warnings.chunk_by(|one, other| one.next == other.next) {
+        lines.extend(alike.iter().map(|it| format!("Warning: in {}, {}", it.object.namespace, it.message)));
+        lines.push(format!("  what to do: {}", alike[0].next));
+    }
     lines.extend(report.notes.iter().map(|note| format!("Note: {note}")));
     lines
 }

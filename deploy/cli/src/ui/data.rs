@@ -1,7 +1,5 @@
 //! What protects the cluster's data: each claim as `keelson volumes` has it, and how the servers' automatic backups are doing.
 
-use std::collections::HashSet;
-
 use keelson_objects::keys::{BACKUP_KIND, BACKUP_PROBLEM};
 use keelson_objects::meta;
 use serde_json::{Value, json};
@@ -14,17 +12,10 @@ use crate::volumes::{self, Claim, List};
 pub async fn report(remote: &Remote, namespace: &str) -> Result<Value> {
     let leases =
         with_query("/apis/coordination.k8s.io/v1/namespaces/kube-system/leases", &[("labelSelector", BACKUP_KIND)]);
-    let (claims, leases, namespaces) = tokio::join!(
-        volumes::claims(remote, namespace),
-        remote.get::<List>(&leases),
-        remote.get::<List>("/api/v1/namespaces")
-    );
-    let namespaces = namespaces.unwrap_or_default().items;
-    let excluded: HashSet<&str> = namespaces.iter().filter(|it| volumes::opts_out(it)).map(meta::name).collect();
+    let (claims, leases) = tokio::join!(volumes::claims(remote, namespace), remote.get::<List>(&leases));
     let shown = |claim: &Claim| {
         let mut shown = json!(claim);
         shown["isVolumeKnown"] = claim.is_volume_known.into();
-        shown["optsOut"] = (claim.opts_out || excluded.contains(claim.namespace.as_str())).into();
         shown
     };
     let schedules = leases.ok().map(|leases| Vec::from_iter(leases.items.iter().map(schedule)));
@@ -33,6 +24,7 @@ pub async fn report(remote: &Remote, namespace: &str) -> Result<Value> {
 
 fn schedule(lease: &Value) -> Value {
     json!({
+        "name": meta::name(lease),
         "server": lease["spec"]["holderIdentity"],
         "kind": meta::label(lease, BACKUP_KIND),
         "lastGood": lease["spec"]["renewTime"],

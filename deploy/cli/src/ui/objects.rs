@@ -110,7 +110,7 @@ impl<'a> Objects<'a> {
 
 /// Puts the columns of `keelson volumes` before those of a table of claims.
 fn add_volumes(table: &mut Value, claims: &[Claim]) {
-    let prepend = |list: &mut Value, cells: [String; 3]| {
+    let prepend = |list: &mut Value, cells: [String; 4]| {
         *list = cells.map(Value::from).into_iter().chain(list.as_array().cloned().unwrap_or_default()).collect();
     };
     let claims: HashMap<_, _> = claims.iter().map(|it| ([Some(&*it.namespace), Some(&*it.name)], it)).collect();

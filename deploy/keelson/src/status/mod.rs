@@ -1,5 +1,6 @@
 //! `keelson status`: what runs, what is ready, and what is wrong.
 
+mod backups;
 pub mod damaged_store;
 mod findings;
 pub mod standing;
@@ -159,6 +160,11 @@ pub async fn status(layout: &Layout, format: Format) -> Result<()> {
     status.of_cluster.extend(images::damage_of_nodes(nodes.into_iter().flatten()));
     status.notes.extend(nodes.into_iter().flatten().filter_map(disk_pressure));
     status.notes.extend(crate::volume::status::notes(layout, nodes).await);
+    if nodes.is_some() {
+        let backups = backups::of_claims(layout).await;
+        status.notes.extend(backups.notes);
+        status.of_cluster.extend(backups.problems);
+    }
     status.problems.extend(integrity::problems(layout, &cluster));
     status.problems.extend(offline_cache::problems(layout, &cluster));
     if supervisor_running {

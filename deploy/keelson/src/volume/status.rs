@@ -1,11 +1,10 @@
-//! What `keelson status` says about standby copies and the backups of volumes.
+//! What `keelson status` says about standby copies.
 
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use keelson_cli::in_time;
 use keelson_client::ListOptions;
-use keelson_objects::storage::backups::{LAST_BACKUP, READ_BACK};
 use keelson_objects::storage::directories::NODE;
 use keelson_supervisor::api;
 use keelson_supervisor::cluster::Layout;
@@ -16,7 +15,7 @@ use super::moves::bound_claim;
 
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Returns a line for each claim that has asked for a standby, and one about backups. A machine that may not list volumes has none.
+/// Returns a line for each claim that has asked for a standby. A machine that may not list volumes has none.
 pub async fn notes(layout: &Layout, nodes: Option<&Vec<Node>>) -> Vec<String> {
     let (Some(nodes), Ok(client)) = (nodes, api::client(layout)) else { return Vec::new() };
     let (volumes, local) = (client.all::<PersistentVolume>(), ListOptions::labels(NODE));
@@ -31,21 +30,5 @@ pub async fn notes(layout: &Layout, nodes: Option<&Vec<Node>>) -> Vec<String> {
             .unwrap_or_default();
         Some(format!("the claim {} has its standby on {summary}{unprotected}", bound_claim(volume)?))
     };
-    listed.items.iter().filter_map(line).chain(read_back(&listed.items)).collect()
-}
-
-/// Names the volume whose backup has not been read back for the longest time.
-fn read_back(volumes: &[PersistentVolume]) -> Option<String> {
-    let time_and_claim = |volume: &PersistentVolume| {
-        let annotations = volume.metadata.annotations.as_ref().filter(|all| all.contains_key(LAST_BACKUP))?;
-        Some((annotations.get(READ_BACK).cloned(), bound_claim(volume)?))
-    };
-    Some(match volumes.iter().filter_map(time_and_claim).min()? {
-        (None, claim) => {
-            format!("no backup of the claim {claim} has been read back; `keelson backup verify` does that")
-        }
-        (Some(time), claim) => {
-            format!("the backup of the claim {claim} was read back whole at {time}, and no other earlier")
-        }
-    })
+    listed.items.iter().filter_map(line).collect()
 }

@@ -1,5 +1,6 @@
 //! Machines whose disks lose what was not synced, change what was written, or are not there.
 
+mod backup_states;
 mod backups;
 mod claims;
 mod copies;
@@ -34,7 +35,7 @@ use crate::harness::{
 pub(super) use database::Database;
 pub(super) use failover::{cut_off, reconnect};
 
-pub const SCENARIOS: [Scenario<World>; 53] = [
+pub const SCENARIOS: [Scenario<World>; 54] = [
     Scenario::apart("fast-failover", failover::fencing::stops_a_pod_before_it_is_replaced),
     Scenario::apart("fast-failover-paused", failover::fencing::refuses_a_pod_that_outlives_its_lease).slow(),
     Scenario::apart("fast-failover-restarts", failover::fencing::stops_pods_only_without_a_majority).slow(),
@@ -57,6 +58,7 @@ pub const SCENARIOS: [Scenario<World>; 53] = [
         backups::of_the_cluster::resumes_after_a_restore_unless_the_original_lives,
     )
     .slow(),
+    Scenario::apart("backup-states", backup_states::follow_the_destination).slow(),
     Scenario::apart("volume-backups", backups::restores::on_fewer_machines),
     Scenario::apart("volume-backups-in-parts", backups::restores::in_parts).slow(),
     Scenario::apart("volume-backups-paused", backups::pauses::always_end).slow(),

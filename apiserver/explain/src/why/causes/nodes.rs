@@ -89,7 +89,7 @@ causes! {
     BackupsFailing(kind: String, last_good: Option<Age>, problem: String):
         ("the {kind} backups of {this} ({}) {problem}",
             last_good.map_or("there is no good one".to_owned(), |age| format!("the last good one is {age} old"))),
-        ("on that machine: keelson backup {}", if kind == "local" { "--local now" } else { "--now" });
+        ("{}", if kind == "local" { "on that machine: keelson backup --local now" } else { "on a server: keelson backup --now" });
 
     StoreUnreachable [Symptom]: "the API server cannot reach the store, and shows what it saw last", "{CHECK_SERVERS}";
     StoreFull(member: String):

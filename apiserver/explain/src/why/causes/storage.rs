@@ -1,5 +1,6 @@
 //! The causes in volumes and their claims.
 
+use keelson_backup_state::Report;
 use keelson_objects::storage::damage::RECOVER_VOLUME;
 use keelson_process::terminal::quoted;
 use keelson_volume::Summary;
@@ -89,6 +90,8 @@ causes! {
     SnapshotFailed(recorded: String): "{this} has failed: {recorded}", "{RETRIED}";
     ScheduleFails(snapshot: Ref, recorded: String) as SnapshotFailed: "{snapshot}, the newest of the schedule of {this}, has failed: {recorded}",
         "{RETRIED}";
+
+    BackupNotGood(report: Box<Report>): "{this} {report}", ("{}", report.advice());
 
     InvalidStandby(why: String): "{this} never fails over by itself: {why}", "correct the annotation";
     Unprotected(why: String) as InvalidStandby: "{this} would not fail over by itself: {why}", "remove that obstacle, and check `keelson volumes`";

@@ -4,7 +4,7 @@
  * @typedef {{kind: string, namespace?: string, name: string, group?: string, resource?: string}} Ref
  * @typedef {{reason: string, object: Ref, message: string, details: string[], log: string[], next: string,
  *   symptom?: boolean, ruledOut?: string[], changes?: string[], chain: {object: Ref, state: string}[], affected: Ref[]}} Cause
- * @typedef {{state: string, healthy: boolean, causes: Cause[], notes: string[]}} Why
+ * @typedef {{state: string, healthy: boolean, causes: Cause[], warnings?: {message: string, next: string}[], notes: string[]}} Why
  * @typedef {{span: string, parent?: string, process: string, name: string, start: number, end: number,
  *   attributes?: Record<string, string>, error?: string}} Span
  * @typedef {{path: string, old?: unknown, new?: unknown}} Field
@@ -19,8 +19,10 @@
  * @typedef {{namespace: string, name: string, status: string, storageClass: string | null, volume: string | null,
  *   requested: string | null, node: string | null, usedBytes: number | null, lastBackup: string | null, readBack: string | null,
  *   standby?: {node: string | null, isCurrent: boolean, state: string, unprotected: string | null},
- *   move?: {progress: string, copied: number}, isVolumeKnown: boolean, optsOut: boolean}} Claim
- * @typedef {{server: string, kind: string, lastGood: string | null, problem: string}} Schedule
+ *   move?: {progress: string, copied: number}, isVolumeKnown: boolean, backup: Backup | null}} Claim
+ * @typedef {{state: string, severity: "none" | "good" | "warning" | "error", place: {location: string, server?: string} | null,
+ *   seen: string | null, detail: string | null}} Backup
+ * @typedef {{name: string, server: string, kind: string, lastGood: string | null, problem: string}} Schedule
  * @typedef {{state: "off" | "starting" | "unknown"} | {state: "up", inKernel: boolean, direct: number, relayed: number, broken: number}} Tunnel
  * @typedef {{name: string, role: string, address: string, version: string | null, state: string, tunnel?: Tunnel | null}} Machine
  * @typedef {{machines: Machine[], differences: string[], rollouts: string[], problems: string[],

@@ -36,7 +36,16 @@ const report = new Polled();
 
 /** Puts a verdict's time into words. @template {Verdict | null} Given @param {Given} verdict @param {number} now @returns {Given} */
 function aged(verdict, now) {
-  return verdict?.since === undefined ? verdict : { ...verdict, text: `${roughly(now - verdict.since)} ago` };
+  if (verdict?.since === undefined) return verdict;
+  return { ...verdict, text: [verdict.text, `${roughly(now - verdict.since)} ago`].filter(Boolean).join(", ") };
+}
+
+/** Says where the backup is, when it was last looked for, and what is wrong with it. @param {Claim} claim @param {number} now */
+function remarksOn({ backup }, now) {
+  if (!backup?.place) return [];
+  const server = backup.place.server ? ` on ${backup.place.server}` : "";
+  const seen = backup.seen ? `, checked ${roughly(now - Date.parse(backup.seen))} ago` : "";
+  return [`${backup.place.location}${server}${seen}`, ...(backup.detail ? [backup.detail] : [])];
 }
 
 /** @param {Verdict | null} verdict */
@@ -48,10 +57,10 @@ function shown(verdict) {
 /** @param {Claim} claim @param {number} now */
 function rowOf(claim, now) {
   const ref = { kind: "PersistentVolumeClaim", namespace: claim.namespace, name: claim.name };
-  const [backup, verification] = [aged(backupOf(claim, now), now), aged(verificationOf(claim), now)];
+  const [backup, verification] = [aged(backupOf(claim), now), aged(verificationOf(claim), now)];
   const [standby, activity] = [standbyOf(claim), activityOf(claim)];
   const rank = Math.min(...[backup, verification, standby, activity].map((it) => HEALTHS.indexOf(it?.health ?? "idle")));
-  return { id: idOf(ref), ref, claim, backup, verification, standby, activity, rank };
+  return { id: idOf(ref), ref, claim, backup, remarks: remarksOn(claim, now), verification, standby, activity, rank };
 }
 
 /** @param {Claim} claim */
@@ -70,7 +79,7 @@ function place({ node, move }) {
 }
 
 /** @param {Row & {isSelected: boolean}} row @param {View} view */
-function line({ ref, claim, backup, verification, standby, activity, isSelected }, { open }) {
+function line({ ref, claim, backup, remarks, verification, standby, activity, isSelected }, { open }) {
   const name = button(isSelected ? "selected" : "", () => open(ref, "why"), nameIn(ref.name, ref.namespace));
   const badge = activity && make("span", `badge ${activity.health}`, activity.text);
   const obstacle = claim.standby?.unprotected && make("span", "faint remark", `No failover: ${claim.standby.unprotected}`);
@@ -78,7 +87,7 @@ function line({ ref, claim, backup, verification, standby, activity, isSelected 
     [make("span", "who", name, badge)],
     place(claim),
     [use(claim)],
-    [shown(backup)],
+    [shown(backup), ...remarks.map((remark) => make("span", "faint remark", remark))],
     [shown(verification)],
     [shown(standby), obstacle],
   ];
@@ -89,7 +98,7 @@ function line({ ref, claim, backup, verification, standby, activity, isSelected 
 function summary(rows) {
   const healths = (/** @type {"backup" | "verification" | "standby"} */ name) => rows.flatMap((row) => row[name]?.health ?? []);
   const tiles = [
-    tile("Claims", "backed up in the last two days", healths("backup")),
+    tile("Claims", "backed up to another disk", healths("backup")),
     tile("Backups of claims", "verified", healths("verification")),
     tile("Standby copies", "would take over", healths("standby")),
   ];
@@ -103,7 +112,7 @@ function summary(rows) {
 function schedules(known, now) {
   byId("schedules-section").hidden = !known;
   const rows = (known ?? []).map((it) => ({
-    id: `${it.kind} ${it.server}`,
+    id: it.name,
     name: it.kind === "local" ? `Local backups on ${it.server}` : `Scheduled backups by ${it.server}`,
     verdict: aged(scheduleOf(it, now), now),
   }));
@@ -132,5 +141,5 @@ export function draw(view) {
   const items = page.map((row) => ({ ...row, isSelected: row.id === selected }));
   list(byId("claims"), items, (row) => line(row, view));
   const isHidden = rows.some(({ claim }) => claim.volume && !claim.isVolumeKnown);
-  notes("data-notes", isHidden ? ["Backups and standby copies are known only to those who may list PersistentVolumes."] : []);
+  notes("data-notes", isHidden ? ["Nodes and standby copies are known only to those who may list PersistentVolumes."] : []);
 }

@@ -1,7 +1,7 @@
 // How well a claim's data is protected, and how a machine is doing, as colours and words. No requests and no elements.
 
 /**
- * @import {Claim, Schedule, Tunnel} from "./api.js"
+ * @import {Backup, Claim, Schedule, Tunnel} from "./api.js"
  * @import {Health} from "./model.js"
  * @typedef {{health: Health, text: string, since?: number}} Verdict The age of `since` follows the text.
  */
@@ -15,18 +15,30 @@ function taken(time, now) {
   return { health: now - since < OLD_AFTER ? "good" : "busy", text: "", since };
 }
 
-/** An idle verdict is for what is unknown, or is not meant to be in a backup. @param {Claim} claim @param {number} now @returns {Verdict} */
-export function backupOf({ volume, isVolumeKnown, node, optsOut, lastBackup }, now) {
-  if (!isVolumeKnown) return { health: "idle", text: volume ? "Unknown" : "No data yet" };
-  if (optsOut) return { health: "idle", text: "Opted out" };
-  if (lastBackup) return taken(lastBackup, now);
-  return node ? { health: "bad", text: "Never" } : { health: "idle", text: "Not a local volume" };
+/** @type {Record<Backup["severity"], Health>} */
+const BACKUP_HEALTHS = { none: "idle", good: "good", warning: "busy", error: "bad" };
+/** The states whose names are not shown as they are. A good backup shows only its age. @type {Record<string, string>} */
+const BACKUP_WORDS = {
+  NoData: "No data yet",
+  OptedOut: "Opted out",
+  StandbyOnly: "Standby only",
+  SameDisk: "Same disk",
+  Verified: "",
+  Saved: "",
+};
+
+/** The API server decides the state, and this only words it. @param {Claim} claim @returns {Verdict} */
+export function backupOf({ backup, lastBackup }) {
+  if (!backup) return { health: "idle", text: "Unknown" };
+  const verdict = { health: BACKUP_HEALTHS[backup.severity], text: BACKUP_WORDS[backup.state] ?? backup.state };
+  return lastBackup && backup.state !== "Failed" ? { ...verdict, since: Date.parse(lastBackup) } : verdict;
 }
 
-/** @param {Claim} claim @returns {Verdict | null} */
-export function verificationOf({ lastBackup, readBack, optsOut }) {
-  if (!lastBackup || optsOut) return null;
-  return readBack ? { health: "good", text: "", since: Date.parse(readBack) } : { health: "busy", text: "Never" };
+/** A verification is green only while the backup is good. @param {Claim} claim @returns {Verdict | null} */
+export function verificationOf({ backup, lastBackup, readBack }) {
+  if (!lastBackup) return null;
+  if (!readBack) return { health: "busy", text: "Never" };
+  return { health: backup?.severity === "good" ? "good" : "busy", text: "", since: Date.parse(readBack) };
 }
 
 /** @param {Claim} claim @returns {Verdict | null} */

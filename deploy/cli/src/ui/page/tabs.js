@@ -85,8 +85,13 @@ export async function why({ ref, signal, open }) {
       make("div", "advice", make("h3", "", "What to do"), make("p", "", cause.next)),
     );
   });
-  const well = report.healthy && make("p", "well", status("good", "Nothing is wrong"), make("span", "faint", report.state));
-  return make("div", "", well, ...causes, ...report.notes.map((note) => make("p", "faint", note)));
+  const warnings = (report.warnings ?? []).flatMap((it) => [
+    make("p", "", status("busy", "Warning"), ` ${it.message}`),
+    make("p", "faint", it.next),
+  ]);
+  const verdict = warnings.length ? status("busy", "Data is at risk") : status("good", "Nothing is wrong");
+  const well = report.healthy && make("p", "well", verdict, make("span", "faint", report.state));
+  return make("div", "", well, ...causes, ...warnings, ...report.notes.map((note) => make("p", "faint", note)));
 }
 
 /** Each span below its parent, with its depth. @param {Span[]} spans */
