@@ -144,7 +144,7 @@ impl Ledger {
             None => it.taken.as_second() == read.taken.as_second(),
         };
         if let Some(entry) = self.saved.iter_mut().find(is_same) {
-            // A copy of the file under another name says nothing about the original's.
+            // A sound file of another name says nothing about the entry's own file, but damage is in the data that they share.
             if entry.place.is_none() || entry.missing.is_some() {
                 *entry = read;
             } else if entry.file == read.file && read.is_sound() {

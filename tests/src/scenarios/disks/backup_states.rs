@@ -7,6 +7,7 @@ use super::{Site, start};
 use crate::harness::{Result, eventually};
 
 const WITH_DATA: &str = "--volumes --passphrase-file=$SAFE/word";
+const NEWEST: &str = "often/$(ls $SAFE/often | grep '^keelson_.*backup$' | tail -1)";
 
 pub fn follow_the_destination() -> Result<()> {
     let site = Site::new()?;
@@ -57,12 +58,12 @@ pub fn follow_the_destination() -> Result<()> {
     assert!(expect("there", "Saved")?["readBack"].is_null());
     assert_says(&keelson("why")?, "Nothing is wrong");
 
-    // A wrong passphrase is no damage, and a changed file is.
+    // A wrong passphrase is no damage, and a file that has come back is good again.
     assert!(keelson("backup verify $SAFE/second --passphrase-file=$SAFE/wrong").is_err());
     expect("there", "Saved")?;
-    shell("cp $SAFE/second $SAFE/spare; echo damage | dd of=$SAFE/second bs=1 seek=5000 conv=notrunc")?;
+    shell("mv $SAFE/second $SAFE/spare")?;
     assert!(verify("second").is_err());
-    expect("there", "Damaged")?;
+    expect("there", "Missing")?;
     shell("mv $SAFE/spare $SAFE/second")?;
     verify("second")?;
     expect("there", "Verified")?;
@@ -85,12 +86,18 @@ pub fn follow_the_destination() -> Result<()> {
         eventually("status fails", || keelson("status").map_or(Ok(()), |said| Err(said.into())))?;
         keelson("backup --now")?;
         expect("there", "Verified")?;
-        verify("often/$(ls $SAFE/often | grep ^keelson_ | tail -1)")?;
+        verify(NEWEST)?;
     }
+    shell(&format!("echo damage | dd of=$SAFE/{NEWEST} bs=1 seek=5000 conv=notrunc"))?;
+    assert!(verify(NEWEST).is_err());
+    expect("there", "Damaged")?;
+    keelson("backup --now")?;
 
-    shell("mv $SAFE/often/keelson-volumes $SAFE/away; touch $SAFE/often/keelson-volumes")?;
-    assert!(keelson("backup --now").is_err());
-    let failed = keelson("volumes")?;
-    assert!(failed.contains("Failed") || failed.contains("Missing"), "{failed}");
+    // A run that fails is recorded, although the backup before it is still there.
+    shell("mount --bind -o ro $SAFE/often $SAFE/often")?;
+    let outcome = keelson("backup --now");
+    shell("umount $SAFE/often")?;
+    assert!(outcome.is_err());
+    assert!(expect("there", "Failed")?["lastBackup"].is_string());
     Ok(())
 }
