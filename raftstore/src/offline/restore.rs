@@ -81,8 +81,8 @@ fn put(state: Arc<dyn Storage>, arguments: &[String]) -> Result<(), Error> {
         let value = std::fs::read(file).map_err(|error| Error::Options(format!("cannot read {file}: {error}")))?;
         let request = PutRequest { key: key.clone().into(), value: value.into(), ..PutRequest::default() };
         let outcome = writer.apply(&wire::Command { change: Some(wire::command::Change::Put(request)) })?;
-        if let Some(wire::outcome::Result::Refusal(refusal)) = outcome.result {
-            return Err(Error::Options(format!("cannot put {key}: {refusal:?}")));
+        if let Some(wire::outcome::Result::Refusal(rejection)) = outcome.result {
+            return Err(Error::Options(format!("cannot put {key}: {rejection:?}")));
         }
     }
     writer.finish()?;

@@ -15,6 +15,8 @@ const OTHER_WAYS: [&str; 7] = [
 
 const EXCEPTIONS: &[Exception] = &[
     ("nodeagent/src/volumes/moves/incoming.rs", &["remove_tree("], "the workspace of a move that was not delivered"),
+    ("nodeagent/volumes/src/hand_made/awaited.rs", &["Durable.remove("], "an empty mark"),
+    ("nodeagent/volumes/src/hand_made/restore.rs", &["remove_tree("], "the workspace of a restore"),
     ("nodeagent/volumes/src/moves/receiver.rs", &["remove_tree(", "Volatile.remove("], "the same"),
     ("nodeagent/volumes/src/moves/transit.rs", &["remove_tree("], "the same"),
     ("nodeagent/volumes/src/restore/mod.rs", &["remove_tree("], "the workspace of a restore"),

@@ -40,7 +40,8 @@ pub struct RestoreOptions {
     target: Option<String>,
 
     /// Start a namespace that was restored stopped, as a copy made with --as is. It needs no backup
-    #[arg(long, value_name = "NAMESPACE", conflicts_with_all = ["target", "at", "trial", "force", "replace", "node_name", "Addresses", "parts"])]
+    #[arg(long, value_name = "NAMESPACE")]
+    #[arg(conflicts_with_all = ["target", "at", "trial", "force", "replace", "node_name", "Addresses", "parts"])]
     start: Option<String>,
 
     /// Take the last scheduled backup until this time, such as now, 3d or 2026-01-02

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use futures::future::join_all;
 use keelson_cli::{Result, output, say};
 use keelson_process::identity::revocation::Entry;
-use keelson_supervisor::certs::{revoked, surviving};
+use keelson_supervisor::certs::{remembered_revocations, revoked, surviving};
 use keelson_supervisor::cluster::{Cluster, Layout};
 use keelson_supervisor::files;
 use keelson_supervisor::incarnation::{self, Serving, Signed};
@@ -31,7 +31,7 @@ pub async fn gather(
         return Ok(None);
     }
     // A restore that is cut short after it has set the store aside finds them there.
-    surviving::remember_for(layout, &cluster_id, &later)?;
+    remembered_revocations::save(layout, &cluster_id, &later)?;
     let mut list = match surviving::in_snapshot(&draft.root().join(archive::SNAPSHOT)) {
         Ok(list) => list,
         Err(error) => {

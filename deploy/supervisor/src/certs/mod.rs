@@ -5,6 +5,7 @@
 
 pub mod authorities;
 mod listener;
+pub mod remembered_revocations;
 pub mod renewal;
 pub mod report;
 pub mod revoked;

@@ -5,8 +5,9 @@
 use keelson_cli::{Error, Result};
 use keelson_process::identity::revocation::{Entry, STORE_KEY};
 
-use super::surviving;
+use super::remembered_revocations;
 use crate::cluster::Layout;
+use crate::incarnation;
 use crate::pki::Certificate;
 use crate::store::{Access, key};
 
@@ -18,13 +19,13 @@ const ATTEMPTS: usize = 5;
 
 /// With the revision at which the list was stored.
 pub async fn read(layout: &Layout) -> Result<(Vec<Entry>, i64)> {
-    read_from(&Access::own(layout)?, false).await
+    read_from(&Access::own(layout)?).await
 }
 
-/// Does what [`read`] does, in any store. A `serializable` read needs no quorum, and may be stale.
-pub async fn read_from(access: &Access, serializable: bool) -> Result<(Vec<Entry>, i64)> {
+/// Does what [`read`] does, in any store.
+pub(super) async fn read_from(access: &Access) -> Result<(Vec<Entry>, i64)> {
     let what = "read the list of revoked certificates";
-    let Some((json, revision)) = key::get_from(access, STORE_KEY, what, serializable).await? else {
+    let Some((json, revision)) = key::get_from(access, STORE_KEY, what, false).await? else {
         return Ok((Vec::new(), 0));
     };
     Ok((serde_json::from_slice(&json).map_err(|error| Error::tried(what, error))?, revision))
@@ -54,7 +55,8 @@ pub fn is_rejection(error: &keelson_client::Error) -> bool {
 pub async fn change(layout: &Layout, edit: impl Fn(&mut Vec<Entry>) -> Result<()>) -> Result<()> {
     let entries = change_in(&Access::own(layout)?, edit).await?;
     // A full disk must not keep a revocation from being confirmed.
-    if let Err(error) = surviving::remember(layout, &entries) {
+    let saved = incarnation::cluster_id(layout).and_then(|id| remembered_revocations::save(layout, &id, &entries));
+    if let Err(error) = saved {
         tracing::warn!(%error, "cannot keep a copy of the list of revoked certificates");
     }
     Ok(())
@@ -63,7 +65,7 @@ pub async fn change(layout: &Layout, edit: impl Fn(&mut Vec<Entry>) -> Result<()
 /// Edits the list of any store, and returns it as it was written.
 pub(super) async fn change_in(access: &Access, edit: impl Fn(&mut Vec<Entry>) -> Result<()>) -> Result<Vec<Entry>> {
     for _ in 0..ATTEMPTS {
-        let (mut entries, revision) = read_from(access, false).await?;
+        let (mut entries, revision) = read_from(access).await?;
         let before = entries.len();
         edit(&mut entries)?;
         if entries.len() > MAX_ENTRIES.max(before) {

@@ -3,39 +3,16 @@
 //! A backup lacks the revocations that came after it. Lists are therefore merged, and a revocation in any of them stays. That also
 //! brings back one that was undone in only some of them, which is the safe side.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use keelson_cli::{Error, Result, output};
 use keelson_process::identity::revocation::{Entry, STORE_KEY};
-use serde::{Deserialize, Serialize};
 
+use super::remembered_revocations;
 use super::revoked::{self, CANARY};
 use crate::cluster::Layout;
+use crate::incarnation;
 use crate::store::{self, Access};
-use crate::{files, incarnation};
-
-/// The list as this machine last wrote or merged it. It stands in for a store that is lost, damaged, or already set aside.
-#[derive(Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Remembered {
-    cluster_id: String,
-    entries: Vec<Entry>,
-}
-
-fn file(layout: &Layout) -> PathBuf {
-    layout.state().join("revoked-certificates.json")
-}
-
-/// Keeps a copy of the list of this machine's own cluster.
-pub(super) fn remember(layout: &Layout, entries: &[Entry]) -> Result<()> {
-    remember_for(layout, &incarnation::cluster_id(layout)?, entries)
-}
-
-/// Keeps a copy of the list of the cluster with this ID.
-pub fn remember_for(layout: &Layout, cluster_id: &str, entries: &[Entry]) -> Result<()> {
-    let remembered = Remembered { cluster_id: cluster_id.to_owned(), entries: entries.to_vec() };
-    files::write(&file(layout), &serde_json::to_vec(&remembered).expect("entries are always JSON"), 0o600)
-}
 
 /// Adds the revocations that the list lacks, and returns their names. Of two for the same name and key, the later one covers more.
 pub fn merge(list: &mut Vec<Entry>, others: &[Entry]) -> Vec<String> {
@@ -89,13 +66,12 @@ pub fn on_this_machine(layout: &Layout, cluster_id: &str) -> Result<Vec<Entry>> 
              check the others with `keelson certs revoke --list`."
         ));
     }
-    let remembered = files::json::<Remembered>(&file(layout)).filter(|it| it.cluster_id == cluster_id);
-    Ok(remembered.map(|it| it.entries).unwrap_or_default())
+    Ok(remembered_revocations::load(layout, cluster_id))
 }
 
 /// Adds revocations to a running store, and returns the names of those that it lacked.
 pub async fn hand_over(access: &Access, entries: &[Entry]) -> Result<Vec<String>> {
-    let added = merge(&mut revoked::read_from(access, false).await?.0, entries);
+    let added = merge(&mut revoked::read_from(access).await?.0, entries);
     if !added.is_empty() {
         let add = |list: &mut Vec<Entry>| {
             merge(list, entries);

@@ -8,18 +8,18 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use keelson_cli::{Error, Result, in_time};
-use keelson_process::identity::revocation::Entry;
+use keelson_process::identity::revocation::{Entry, STORE_KEY};
+use serde_json::json;
 use sha2::{Digest, Sha256};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-use super::exchange::{Message, send};
-use crate::certs::revoked;
 use crate::cluster::{Layout, Server, url};
 use crate::files::seal;
 use crate::keys;
-use crate::store::Access;
+use crate::store::{Access, key};
 
+const READ: &str = "read the list of revoked certificates";
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// The list is one value of the store, which is smaller than this.
 const MAX_RESPONSE_BYTES: u64 = 4 << 20;
@@ -37,19 +37,25 @@ pub async fn revocations_of(server: Server, backup: &Layout, incarnation: u64) -
     }
     // The supervisor may hang, or be of an earlier release. The store is open to other machines if the cluster has several servers.
     let access = Access::with_authority(backup, vec![url(server.address, server.ports().store_client)], incarnation)?;
-    Ok(revoked::read_from(&access, true).await?.0)
+    serde_json::from_slice(&stored_list(&access).await?).map_err(|error| Error::tried(READ, error))
+}
+
+/// Returns the list as JSON. The read needs no quorum.
+async fn stored_list(access: &Access) -> Result<Vec<u8>> {
+    Ok(key::get_from(access, STORE_KEY, READ, true).await?.map_or_else(|| b"[]".to_vec(), |(json, _)| json))
 }
 
 async fn ask(server: Server, secret: &str) -> io::Result<Vec<Entry>> {
     let mut stream = TcpStream::connect(SocketAddr::new(server.address, server.ports().certificates)).await?;
-    send(&mut stream, &Message { asks_for_revocations: Some(proof(secret)), ..Message::default() }).await?;
+    stream.write_all(json!({"asks_for_revocations": proof(secret)}).to_string().as_bytes()).await?;
+    stream.shutdown().await?;
     let (mut sealed, mut json) = (Vec::new(), Vec::new());
     stream.take(MAX_RESPONSE_BYTES).read_to_end(&mut sealed).await?;
     seal::open(&sealed[..], &mut json, secret.trim())?;
     Ok(serde_json::from_slice(&json)?)
 }
 
-/// Sends this server's list to a caller who has given the right proof. It needs no quorum.
+/// Sends this server's list to a caller who has given the right proof.
 pub(super) async fn respond(layout: &Layout, mut stream: TcpStream, given_proof: &str) -> io::Result<()> {
     let sealed_list = async {
         let secret = keys::sealing_secret(layout)?;
@@ -58,8 +64,7 @@ pub(super) async fn respond(layout: &Layout, mut stream: TcpStream, given_proof:
             return Err(Error::new("the caller does not have the cluster's secret"));
         }
         let access = Access::own(layout)?;
-        let (entries, _) = revoked::read_from(&access, true).await?;
-        let (json, mut sealed) = (serde_json::to_vec(&entries).expect("entries are always JSON"), Vec::new());
+        let (json, mut sealed) = (stored_list(&access).await?, Vec::new());
         seal::seal(&json[..], &mut sealed, secret.trim(), 1).map_err(|error| Error::tried("seal the list", error))?;
         Ok(sealed)
     };
