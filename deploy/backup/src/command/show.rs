@@ -20,6 +20,11 @@ pub async fn show(layout: &Layout) -> Result<()> {
         output::lines(local::describe(layout, &settings)?)?;
     }
     let mut problems = schedules(layout, &view).await?;
+    match claims::table(layout).await {
+        Ok(table) if table.is_empty() => {}
+        Ok(table) => output::lines([String::new()].into_iter().chain(table))?,
+        Err(error) => output::warn(format_args!("Warning: the claims' backups are not shown: {error}")),
+    }
     problems.extend(report::problems_with(layout, &view.record.schedules));
     match problems.is_empty() {
         true => Ok(()),

@@ -69,7 +69,8 @@ pub fn is_whole_and_encrypted_by_default() -> Result<()> {
     shell("rm -r $SAFE/*")?;
     assert_fails(keelson("backup"), "is gone from");
     keelson("backup --now")?;
-    keelson("backup").map(drop)
+    assert_says(&keelson("backup")?, "default/db  ");
+    Ok(())
 }
 
 /// The files are as release 0.7.0 writes them.
