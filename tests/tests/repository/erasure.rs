@@ -15,12 +15,12 @@ const OTHER_WAYS: [&str; 7] = [
 
 const EXCEPTIONS: &[Exception] = &[
     ("nodeagent/src/volumes/moves/incoming.rs", &["remove_tree("], "the workspace of a move that was not delivered"),
-    ("nodeagent/volumes/src/hand_made/awaited.rs", &["Durable.remove("], "an empty mark"),
-    ("nodeagent/volumes/src/hand_made/restore.rs", &["remove_tree("], "the workspace of a restore"),
     ("nodeagent/volumes/src/moves/receiver.rs", &["remove_tree(", "Volatile.remove("], "the same"),
     ("nodeagent/volumes/src/moves/transit.rs", &["remove_tree("], "the same"),
     ("nodeagent/volumes/src/restore/mod.rs", &["remove_tree("], "the workspace of a restore"),
     ("nodeagent/volumes/src/restore/writer.rs", &["remove_tree(", "Durable.remove("], "the same"),
+    ("nodeagent/volumes/src/hand_made/awaited.rs", &["Durable.remove("], "an empty mark"),
+    ("nodeagent/volumes/src/hand_made/restore.rs", &["remove_tree("], "the workspace of a restore"),
     (
         "nodeagent/volumes/src/sized/images.rs",
         &["Durable.remove(", ".set_len(0)"],
