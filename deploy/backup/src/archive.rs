@@ -91,79 +91,25 @@ pub fn may_begin_with(bytes: &[u8]) -> bool {
     bytes.starts_with(seal::MAGIC) || bytes.starts_with(&GZIP_MAGIC)
 }
 
-/// Why a backup does not open.
-#[derive(Debug)]
-pub enum Unopened<E = Error> {
-    /// Its file is missing or damaged.
-    Bad(E),
-    /// No passphrase opens it. Damage at its beginning looks the same.
-    Locked(E),
-    /// The cause says nothing about the backup.
-    Unknown(E),
-}
-
-impl<E> Unopened<E> {
-    pub fn into_error(self) -> E {
-        let (Self::Bad(error) | Self::Locked(error) | Self::Unknown(error)) = self;
-        error
-    }
-
-    pub fn map<T>(self, convert: impl FnOnce(E) -> T) -> Unopened<T> {
-        match self {
-            Self::Bad(error) => Unopened::Bad(convert(error)),
-            Self::Locked(error) => Unopened::Locked(convert(error)),
-            Self::Unknown(error) => Unopened::Unknown(convert(error)),
-        }
-    }
-}
-
-impl From<io::Error> for Unopened<io::Error> {
-    fn from(error: io::Error) -> Self {
-        if error.kind() == io::ErrorKind::NotFound { Self::Bad(error) } else { Self::Unknown(error) }
-    }
-}
-
 /// Decrypts `file` into `plain` with the first passphrase that fits.
-fn unseal(file: &Path, plain: &Path, passphrases: &Passphrases) -> Result<(), Unopened<io::Error>> {
-    let mut failure = io::Error::other("it is encrypted: give --passphrase-file");
+fn unseal(file: &Path, plain: &Path, passphrases: &Passphrases) -> io::Result<()> {
+    let mut outcome = Err(io::Error::other("it is encrypted: give --passphrase-file"));
     // Earlier releases took a byte-order mark in the file for a part of the passphrase.
     for passphrase in passphrases.candidates().flat_map(|it| [it.clone(), format!("\u{feff}{it}")]) {
-        let mut has_begun = false;
-        let opened = retried(|| {
-            let mut draft = InspectWriter { inner: temporary(plain)?, has_written: &mut has_begun };
-            seal::open(File::open(file)?, &mut draft, &passphrase).and_then(|()| draft.inner.commit())
+        outcome = retried(|| {
+            let mut draft = temporary(plain)?;
+            seal::open(File::open(file)?, &mut draft, &passphrase).and_then(|()| draft.commit())
         });
-        match opened {
-            Ok(()) => return Ok(()),
-            Err(error) if error.kind() != io::ErrorKind::Other => return Err(error.into()),
-            Err(_) if has_begun => {
-                return Err(Unopened::Bad(io::Error::other("it is damaged (a part does not decrypt)")));
-            }
-            Err(error) => failure = error,
+        // Another passphrase does not help against an error of the disk.
+        if outcome.as_ref().err().is_none_or(|error| error.raw_os_error().is_some()) {
+            break;
         }
     }
-    Err(Unopened::Locked(failure))
-}
-
-/// Notes whether anything was written, which shows that the passphrase is right.
-struct InspectWriter<'a, W> {
-    inner: W,
-    has_written: &'a mut bool,
-}
-
-impl<W: Write> Write for InspectWriter<'_, W> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        *self.has_written = true;
-        self.inner.write(bytes)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.inner.flush()
-    }
+    outcome
 }
 
 /// Makes `directory` the root of the backup's configuration, with [`SNAPSHOT`] in it.
-pub fn unpack(file: &Path, directory: &Path, passphrases: &Passphrases) -> Result<(), Unopened<io::Error>> {
+pub fn unpack(file: &Path, directory: &Path, passphrases: &Passphrases) -> io::Result<()> {
     let beginning = retried(|| {
         let mut beginning = Vec::new();
         File::open(file)?.take(seal::MAGIC.len() as u64).read_to_end(&mut beginning).map(|_| beginning)
@@ -173,12 +119,12 @@ pub fn unpack(file: &Path, directory: &Path, passphrases: &Passphrases) -> Resul
         unseal(file, &opened, passphrases)?;
         opened.as_path()
     } else if beginning.is_empty() {
-        return Err(Unopened::Bad(io::Error::other("it is damaged (it is empty)")));
+        return Err(io::Error::other("it is damaged (it is empty)"));
     } else if !beginning.starts_with(&GZIP_MAGIC) {
-        return Err(Unopened::Bad(io::Error::other("it was not made by `keelson backup`")));
+        return Err(io::Error::other("it was not made by `keelson backup`"));
     } else if passphrases.is_demanded {
         // Who could replace an encrypted backup by one of their own would otherwise go unnoticed.
-        return Err(Unopened::Unknown(io::Error::other("it is not encrypted, though a passphrase is given")));
+        return Err(io::Error::other("it is not encrypted, though a passphrase is given"));
     } else {
         file
     };
@@ -189,9 +135,9 @@ pub fn unpack(file: &Path, directory: &Path, passphrases: &Passphrases) -> Resul
     };
     // The errors of `tar` do not tell the archive's faults from those of a disk.
     extract().or_else(|_| match check(plain) {
-        Ok(()) => extract().map_err(Unopened::Unknown),
-        Err(Failure::Damaged(error)) => Err(Unopened::Bad(io::Error::other(format!("it is damaged ({error})")))),
-        Err(Failure::Inconclusive(error)) => Err(Unopened::Unknown(error)),
+        Ok(()) => extract(),
+        Err(Failure::Damaged(error)) => Err(io::Error::other(format!("it is damaged ({error})"))),
+        Err(Failure::Inconclusive(error)) => Err(error),
     })
 }
 
@@ -253,8 +199,7 @@ mod tests {
                 .into_inner()?
                 .finish()?;
             seal::seal(plain.as_slice(), File::create(file("backup"))?, sealed_with, 1)?;
-            unpack(&file("backup"), directory.path(), &Passphrases::exactly(passphrase.lines().next()))
-                .map_err(Unopened::into_error)?;
+            unpack(&file("backup"), directory.path(), &Passphrases::exactly(passphrase.lines().next()))?;
             assert!(unpack(&file("backup"), directory.path(), &Passphrases::exactly(Some("other"))).is_err());
         }
         Ok(())

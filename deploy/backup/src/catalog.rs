@@ -11,7 +11,6 @@ use keelson_supervisor::{files, incarnation};
 use super::archive::Index;
 use super::passphrase::Passphrases;
 use super::retention::{Backup, Name, Summary};
-use super::schedule::Schedule;
 use super::shelf::Shelf;
 use super::volumes::Contents;
 use super::{verify, workspace};
@@ -32,9 +31,10 @@ pub fn summary_of(directory: &Path) -> Result<Summary> {
 }
 
 impl<'a> Catalog<'a> {
-    pub fn load(layout: &'a Layout, schedule: &'a Schedule) -> Catalog<'a> {
-        let file = workspace::state(layout).join(format!("catalog-{}.json", schedule.name));
-        Catalog { layout, shelf: &schedule.shelf, known: files::json(&file).unwrap_or_default(), file }
+    /// Loads the catalog of the schedule with this name.
+    pub fn load(layout: &'a Layout, shelf: &'a Shelf, schedule: &str) -> Catalog<'a> {
+        let file = workspace::state(layout).join(format!("catalog-{schedule}.json"));
+        Catalog { layout, shelf, known: files::json(&file).unwrap_or_default(), file }
     }
 
     /// Opens those of these backups that are new, and forgets all others. One of those that have failed is tried again.

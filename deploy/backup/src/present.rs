@@ -17,11 +17,12 @@ use sha2::{Digest, Sha256};
 use tonic::transport::Channel;
 
 use super::contents::Contents;
-use super::schedule::record;
 use super::snapshot::VOLUMES;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 const LEASES: &[u8] = b"/registry/leases/";
+/// The key of the schedules, and the beginning of their lock's.
+pub const SCHEDULES: &str = "/keelson/backups";
 const NODES: &str = "/registry/minions/";
 /// It is written with most other keys, also with a user's Leases.
 const AUTHOR: &[u8] = b"/registry/author";
@@ -113,7 +114,7 @@ impl Present {
 fn revision_that_counts(pair: &KeyValue) -> Option<i64> {
     let beats = pair.key.starts_with(LEASES) || pair.key.starts_with(NODES.as_bytes());
     // The schedules' record and their lock change with each scheduled backup.
-    let beats = beats || pair.key.starts_with(record::KEY.as_bytes());
+    let beats = beats || pair.key.starts_with(SCHEDULES.as_bytes());
     (pair.lease == 0 && pair.key != AUTHOR).then_some(if beats { pair.create_revision } else { pair.mod_revision })
 }
 

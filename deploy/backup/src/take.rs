@@ -77,7 +77,7 @@ pub async fn take_in(
     let file = if passphrase.is_some() { sealed } else { plain };
     files::directory(&opened, 0o700)?;
     archive::unpack(&file, &opened, &Passphrases::exactly(passphrase))
-        .map_err(|error| Error::file("open the new backup", &file, error.into_error()))?;
+        .map_err(|error| Error::file("open the new backup", &file, error))?;
     let flaw = verify::unpacked(&Layout::new(&opened)).err();
     files::remove(&opened)?;
     Ok(Taken { file, index, flaw, _workspace: workspace })

@@ -17,7 +17,7 @@ use keelson_wire::mvccpb::KeyValue;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::archive::{self, Index, Missing, Unopened};
+use super::archive::{self, Index, Missing};
 use super::passphrase::Passphrases;
 use super::shelf::Shelf;
 use super::snapshot::{self, Summary};
@@ -57,25 +57,12 @@ pub async fn stored(layout: &Layout, shelf: &Shelf, name: &str, passphrases: &Pa
 }
 
 pub async fn open(layout: &Layout, shelf: &Shelf, name: &str, passphrases: &Passphrases) -> Result<Workspace> {
-    try_to_open(layout, shelf, name, passphrases).await.map_err(Unopened::into_error)
-}
-
-/// Like [`open`], with an error that tells whether the backup is at fault.
-pub async fn try_to_open(
-    layout: &Layout,
-    shelf: &Shelf,
-    name: &str,
-    passphrases: &Passphrases,
-) -> Result<Workspace, Unopened> {
-    let download = Workspace::anywhere(layout, 0).map_err(Unopened::Unknown)?;
-    let file = match shelf.fetch(name, download.path().join("fetched")).await {
-        Err(error) if shelf.names(name).await.is_ok_and(|names| names.is_empty()) => return Err(Unopened::Bad(error)),
-        fetched => fetched.map_err(Unopened::Unknown)?,
-    };
-    let bytes = file.metadata().map_or(0, |file| file.len().saturating_mul(EXPANSION));
-    let workspace = Workspace::anywhere(layout, bytes).map_err(Unopened::Unknown)?;
-    let with_location = |error| Error::file("open", Path::new(&shelf.location(name)), error);
-    archive::unpack(&file, &workspace.path(), passphrases).map_err(|error| error.map(with_location))?;
+    let download = Workspace::anywhere(layout, 0)?;
+    let file = shelf.fetch(name, download.path().join("fetched")).await?;
+    let workspace =
+        Workspace::anywhere(layout, file.metadata().map_or(0, |file| file.len().saturating_mul(EXPANSION)))?;
+    let unpack = archive::unpack(&file, &workspace.path(), passphrases);
+    unpack.map_err(|error| Error::file("open", Path::new(&shelf.location(name)), error))?;
     Ok(workspace)
 }
 

@@ -70,7 +70,7 @@ fn a_component_depends_on_crates_under_proto_and_on_no_other_component() {
 #[test]
 fn the_crates_under_proto_are_layered() {
     let dependencies = dependencies();
-    let allowed: [(&str, &[&str]); 20] = [
+    let allowed: [(&str, &[&str]); 21] = [
         ("keelson-claims", &[]),
         ("keelson-copier", &["keelson-objects", "keelson-volume"]),
         ("keelson-files", &[]),
@@ -83,10 +83,21 @@ fn the_crates_under_proto_are_layered() {
         ("keelson-wire", &[]),
         ("keelson-objects", &["keelson-formats"]),
         ("keelson-volume", &["keelson-formats", "keelson-objects"]),
+        ("keelson-backup-state", &["keelson-objects", "keelson-volume"]),
         ("keelson-tls", &[]),
         ("keelson-process", &["keelson-boxed", "keelson-files", "keelson-formats", "keelson-tls"]),
         // It is built for macOS and Windows too, which the other crates do not serve.
-        ("keelson-cli", &["keelson-formats", "keelson-images", "keelson-objects", "keelson-volume", "keelson-tls"]),
+        (
+            "keelson-cli",
+            &[
+                "keelson-backup-state",
+                "keelson-formats",
+                "keelson-images",
+                "keelson-objects",
+                "keelson-volume",
+                "keelson-tls",
+            ],
+        ),
         ("keelson-questions", &[]),
         (
             "keelson-client",

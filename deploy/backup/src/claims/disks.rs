@@ -10,23 +10,30 @@ use keelson_supervisor::cluster::Layout;
 use nix::sys::stat::{major, minor};
 use nix::sys::statfs::{TMPFS_MAGIC, statfs};
 
+use crate::volumes::Record;
+
 /// Returns those of this machine's nodes on which the volume is, or would be after a move, on the same disk as the directory.
 pub fn nodes_sharing(layout: &Layout, nodes: &[String], directory: &Path, volume: &PersistentVolume) -> Vec<String> {
+    let can_have_it = |node: &&String| Record::hand_made_path(volume).is_none() || node_of(volume) == Some(node);
+    let nodes = nodes.iter().filter(can_have_it);
     // Memory is no other disk, and is lost even sooner.
     if statfs(directory).is_ok_and(|found| found.filesystem_type() == TMPFS_MAGIC) {
-        return nodes.to_vec();
+        return nodes.cloned().collect();
     }
     let of_backups = disks_of(directory);
     let shares = |node: &&String| {
         let own_path = data_path(volume).filter(|_| node_of(volume) == Some(node));
         !disks_of(&own_path.unwrap_or_else(|| layout.node_state(node))).is_disjoint(&of_backups)
     };
-    nodes.iter().filter(shares).cloned().collect()
+    nodes.filter(shares).cloned().collect()
 }
 
 /// Returns a path on the disk that holds the volume's data. The path of a sized volume is on a loop device, whose image is in the
 /// directory three levels above.
 fn data_path(volume: &PersistentVolume) -> Option<PathBuf> {
+    if let Some(path) = Record::hand_made_path(volume) {
+        return Some(path.into());
+    }
     let path = Path::new(&volume.spec.as_ref()?.local.as_ref()?.path);
     Some(if image_mode(volume).is_some() { path.ancestors().nth(3)? } else { path }.to_owned())
 }

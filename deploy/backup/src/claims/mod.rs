@@ -8,7 +8,9 @@ mod disks;
 mod look;
 mod notes;
 mod states;
+mod table;
 
 pub use look::look_again;
 pub use notes::{note_bad_file, note_failed_run, note_saved, note_verified};
-pub use states::{states, table};
+pub use states::states;
+pub use table::table;

@@ -54,7 +54,7 @@ async fn record_backup(layout: &Layout, shelf: &Shelf, name: &str, contents: &Co
             volumes.update(volume, fail).await?;
             continue;
         };
-        let saved = destination.describe((name, &of_file), volume, &record.repository, copied).await;
+        let saved = destination.describe((name, &of_file), &record.volume, &record.repository, copied).await;
         volumes.update(volume, |it| it.add_backup(Saved { read_back: record.read_back, ..saved.clone() })).await?;
     }
     let lacking: HashMap<_, _> = contents.lacking.iter().cloned().collect();
@@ -95,7 +95,7 @@ async fn record_failed_run(layout: &Layout, shelf: &Shelf, error: String) -> Res
 /// Notes that `verify` could not open or verify the backup's file itself.
 ///
 /// The error may be a wrong passphrase or a full disk, so the file counts as damaged only if it differs from what was written.
-pub async fn note_bad_file(layout: &Layout, shelf: &Shelf, name: &str, _error: &Error) {
+pub async fn note_bad_file(layout: &Layout, shelf: &Shelf, name: &str) {
     // This machine need not have the cluster.
     let _ = record_bad_file(layout, shelf, name).await;
 }
@@ -152,7 +152,7 @@ async fn record_verification(
     let of_file = destination.fingerprint(name).await;
     for (record, damage) in results {
         let (Some(volume), Ok(copied)) = (volumes.find(&record.volume), &record.copied) else { continue };
-        let mut read = destination.describe((name, &of_file), volume, &record.repository, copied).await;
+        let mut read = destination.describe((name, &of_file), &record.volume, &record.repository, copied).await;
         if damage.is_empty() {
             read.read_back = read.seen;
         } else {

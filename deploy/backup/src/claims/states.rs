@@ -5,16 +5,12 @@ use std::time::Duration;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Namespace, PersistentVolume, PersistentVolumeClaim};
 use keelson_backup_state::ClaimReport;
-use keelson_cli::history::when;
-use keelson_cli::{Result, in_time, output};
+use keelson_cli::{Result, in_time};
 use keelson_client::ListOptions;
 use keelson_client::storage::claim_of;
 use keelson_supervisor::api;
 use keelson_supervisor::cluster::Layout;
 use serde_json::json;
-
-use super::cluster::{API_TIMEOUT, SHORT_TIMEOUT, Volumes};
-use super::look::look_at_own_directories;
 
 /// Returns the state of each claim, as it is recorded.
 pub async fn states(layout: &Layout, timeout: Duration) -> Result<Vec<ClaimReport>> {
@@ -34,19 +30,4 @@ pub async fn states(layout: &Layout, timeout: Duration) -> Result<Vec<ClaimRepor
     }));
     let namespaces = Vec::from_iter(namespaces.items.iter().map(|it| json!({ "metadata": it.metadata })));
     Ok(ClaimReport::of_all(&claims, &volumes, &namespaces, Timestamp::now()))
-}
-
-/// Checks the backups in this server's directories, and returns a table of the claims' states. It is empty if there is no claim.
-pub async fn table(layout: &Layout) -> Result<Vec<String>> {
-    look_at_own_directories(layout, &Volumes::list(layout, SHORT_TIMEOUT).await?, None).await?;
-    let claims = states(layout, API_TIMEOUT).await?;
-    if claims.is_empty() {
-        return Ok(Vec::new());
-    }
-    let time = |time: Option<Timestamp>| time.map_or("-".to_owned(), |time| when::shown(&time.to_string()));
-    let row = |ClaimReport { namespace, name, report }| {
-        let place = report.place.map_or("-".to_owned(), |place| place.to_string());
-        [format!("{namespace}/{name}"), report.state.to_string(), time(report.taken), time(report.seen), place]
-    };
-    Ok(output::table(["CLAIM", "BACKUP", "TAKEN", "SEEN", "PLACE"], claims.into_iter().map(row)))
 }

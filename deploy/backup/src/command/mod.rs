@@ -8,6 +8,7 @@ mod options;
 mod save;
 mod show;
 mod verify;
+mod verify_volumes;
 
 use keelson_cli::{Error, Result, output};
 use keelson_supervisor::cluster::{Cluster, Layout};

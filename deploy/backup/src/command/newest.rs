@@ -105,7 +105,7 @@ async fn scheduled(layout: &Layout, schedule: &Schedule, failures: &mut Vec<Stri
     };
     let names = in_time("list the backups", LIST_TIMEOUT, schedule.taken()).await;
     let names = names.inspect_err(|error| failures.push(error.to_string())).ok()?;
-    let (catalog, own) = (Catalog::load(layout, schedule), incarnation::cluster_id(layout).ok());
+    let (catalog, own) = (Catalog::load(layout, &schedule.shelf, &schedule.name), incarnation::cluster_id(layout).ok());
     let may_be_own =
         |name: &&String| catalog.summary(name).zip(own.as_ref()).is_none_or(|(it, own)| it.cluster == *own);
     for name in names.iter().rev().filter(may_be_own).take(MAX_TRIED) {

@@ -100,7 +100,7 @@ async fn inspect(layout: &Layout, schedule: &Schedule, view: &View) -> Result<Ve
 
 /// Says which of these backups stay beyond the rules, and why.
 fn exceptions(layout: &Layout, schedule: &Schedule, names: &[String]) -> Result<Vec<String>> {
-    let (catalog, cluster) = (Catalog::load(layout, schedule), incarnation::cluster_id(layout)?);
+    let (catalog, cluster) = (Catalog::load(layout, &schedule.shelf, &schedule.name), incarnation::cluster_id(layout)?);
     let plan = retention::plan(&catalog.backups(names), &cluster, schedule.keep, schedule.periods);
     let line = |name: &String| {
         let reason = match (catalog.summary(name), plan.held.get(name)) {

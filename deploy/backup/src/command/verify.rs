@@ -7,11 +7,10 @@ use keelson_supervisor::cluster::Layout;
 use keelson_supervisor::files::{self, relocate};
 
 use super::save::STALE;
-use crate::archive::Unopened;
-use crate::retention::Name;
+use super::verify_volumes;
 use crate::schedule::record::View;
 use crate::source::{Access, Source};
-use crate::volumes::{self, Contents};
+use crate::volumes::Contents;
 use crate::{claims, verify};
 
 pub async fn verify(layout: &Layout, location: Option<&str>, access: &Access, extract: Option<&Path>) -> Result<()> {
@@ -34,31 +33,13 @@ pub async fn verify(layout: &Layout, location: Option<&str>, access: &Access, ex
     check(layout, &Source::of_file(layout, location, access)?, extract).await
 }
 
-/// Returns true if the source is the newest backup of a schedule, and has that schedule's passphrase.
-fn has_right_passphrase(layout: &Layout, source: &Source) -> bool {
-    View::cached(layout).record.schedules.iter().any(|schedule| {
-        let is_newest = schedule.state.last_good.is_some_and(|time| source.name.contains(&Name::stamp(time)));
-        is_newest && source.passphrases.candidates().any(|tried| Some(tried) == schedule.passphrase.as_ref())
-    })
-}
-
 async fn check(layout: &Layout, source: &Source, extract: Option<&Path>) -> Result<()> {
-    let (location, Source { shelf, name, passphrases }) = (source.location(), source);
-    let workspace = match verify::try_to_open(layout, shelf, name, passphrases).await {
-        Ok(workspace) => workspace,
-        Err(unopened) => {
-            let is_bad = match unopened {
-                Unopened::Bad(_) => true,
-                Unopened::Locked(_) => has_right_passphrase(layout, source),
-                Unopened::Unknown(_) => false,
-            };
-            let error = unopened.into_error();
-            if is_bad {
-                claims::note_bad_file(layout, shelf, name, &error).await;
-            }
-            return Err(error);
-        }
-    };
+    let (location, Source { shelf, name, .. }) = (source.location(), source);
+    let opened = source.open(layout).await;
+    if opened.is_err() {
+        claims::note_bad_file(layout, shelf, name).await;
+    }
+    let workspace = opened?;
     let verified = verify::unpacked(&Layout::new(workspace.path()))?;
     output::lines(&verified.lines)?;
     if let Some(directory) = extract {
@@ -67,7 +48,7 @@ async fn check(layout: &Layout, source: &Source, extract: Option<&Path>) -> Resu
         output::lines([format!("Extracted: {}, with the cluster's keys; delete it afterwards", directory.display())])?;
     }
     let contents = Contents::of_unpacked(&workspace.path())?;
-    volumes::verify(layout, shelf, name, &contents).await?;
+    verify_volumes::verify(layout, shelf, name, &contents).await?;
     let restorable = "it can be restored, if there is no better one";
     if verified.may_be_stale {
         return Err(Error::new(format!("{location} is whole, but it may be stale: {STALE}")).hint(restorable));

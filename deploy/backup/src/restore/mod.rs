@@ -162,7 +162,7 @@ async fn restore_cluster(layout: &Layout, source: &Source, options: &RestoreOpti
     let prepared = async {
         let file = shelf.fetch(name, draft.root().join("fetched")).await?;
         archive::unpack(&file, draft.root(), passphrases)
-            .map_err(|error| Error::file("restore", Path::new(options.target()), error.into_error()))?;
+            .map_err(|error| Error::file("restore", Path::new(options.target()), error))?;
         verify::require_plain_files(draft.root())?;
         let foreign = || Error::new(format!("{} was not made by `keelson backup`", options.target()));
         let backed_up = Cluster::load(&draft)?.filter(Cluster::is_server).ok_or_else(foreign)?;

@@ -15,12 +15,11 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::{Schedule, State};
-use crate::present::Present;
+use crate::present::{Present, SCHEDULES};
 use crate::retention::Periods;
 use crate::{volumes, workspace};
 
-pub const KEY: &str = "/keelson/backups";
-const SEALED: SealedKey = SealedKey { key: KEY, what: "the schedules of backups" };
+const SEALED: SealedKey = SealedKey { key: SCHEDULES, what: "the schedules of backups" };
 const MAX_CONFLICTS: usize = 20;
 
 #[derive(Clone, Default, Serialize, Deserialize)]

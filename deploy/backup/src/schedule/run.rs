@@ -114,7 +114,7 @@ async fn store(
     contents: &mut Contents,
     numbers: &mut Vec<u32>,
 ) -> Result<String> {
-    let (mut names, mut catalog) = (schedule.taken().await?, Catalog::load(layout, schedule));
+    let (mut names, mut catalog) = (schedule.taken().await?, Catalog::load(layout, &schedule.shelf, &schedule.name));
     catalog.refresh(&names, &Passphrases::known(schedule.passphrase.clone())).await;
     let (present, cluster) = (Present::confirmed(layout).await?, incarnation::cluster_id(layout)?);
     if schedule.volumes.is_some() {

@@ -12,7 +12,6 @@ mod record;
 mod repository;
 mod series;
 mod take;
-mod verify;
 
 pub use contents::Contents;
 pub use expiry::expire;
@@ -21,4 +20,3 @@ pub use record::Record;
 pub use repository::{Repository, Rights};
 pub use series::{Series, secret_file, server_secret};
 pub use take::{Settings, count_left_out, take};
-pub use verify::verify;

@@ -147,7 +147,9 @@ impl Report {
             return Report::plain(if has_standby { State::StandbyOnly } else { State::Never });
         };
         let is_recent = |saved: &Saved| now.duration_since(saved.taken) < OLD_AFTER;
-        let is_on_other_disk = |saved: &Saved| saved.place.is_some() && !saved.same_disk_nodes.contains(&volume.node);
+        // A hand-made volume has no label with its node. It never moves, so its backups list no node but its own.
+        let is_own = |node: &String| volume.node.is_empty() || *node == volume.node;
+        let is_on_other_disk = |saved: &Saved| saved.place.is_some() && !saved.same_disk_nodes.iter().any(is_own);
         let has_other_disk = ledger.saved.iter().any(|it| it.is_sound() && is_recent(it) && is_on_other_disk(it));
         let state = match newest.read_back {
             _ if !is_recent(newest) => State::Old,

@@ -64,6 +64,9 @@ pub fn follow_the_destination() -> Result<()> {
     shell("mv $SAFE/second $SAFE/spare")?;
     assert!(verify("second").is_err());
     expect("there", "Missing")?;
+    shell("cp $SAFE/spare $SAFE/second; echo damage | dd of=$SAFE/second bs=1 seek=500 conv=notrunc")?;
+    assert!(verify("second").is_err());
+    expect("there", "Damaged")?;
     shell("mv $SAFE/spare $SAFE/second")?;
     verify("second")?;
     expect("there", "Verified")?;

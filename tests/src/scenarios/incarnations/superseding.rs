@@ -27,7 +27,7 @@ pub fn by_a_restore() -> Result<()> {
         create_marked_secret(first, "kept")?;
         until(3, " answers", || third.keelson("status", &[]))?;
         let backup = first.cluster.root().join("all.backup").display().to_string();
-        first.keelson("backup", &[&backup, "--unencrypted"])?;
+        first.keelson("backup", &[&backup, "--no-volumes", "--unencrypted"])?;
 
         // The backup knows neither the worker nor its pod.
         worker.join(second, "worker")?;

@@ -26,6 +26,13 @@ pub fn are_copied_and_restored() -> Result<()> {
             &safe.back_up(server, "all")?,
             &["default/host on node-1", "with a pause", "no claim is bound to spare"],
         );
+        let states = server.keelson("backup", &[])?;
+        for (claim, state) in [("plain", "SameDisk"), ("host", "SameDisk"), ("disk", "Saved")] {
+            assert!(
+                states.lines().any(|line| line.split_whitespace().take(2).eq([&format!("default/{claim}"), state])),
+                "{states}"
+            );
+        }
         assert_eq!(shell(server, "ls -A $SAFE/v/plain")?, "count\nrows\n");
         assert!(!has_lineage_record(&safe.expand("$SAFE/v/plain"))?);
 

@@ -3,10 +3,10 @@
 use keelson_cli::{Error, Result, output};
 use keelson_supervisor::cluster::Layout;
 
-use super::{Contents, Record, Repository, Rights};
 use crate::Shelf;
 use crate::claims::note_verified;
 use crate::objects::Objects;
+use crate::volumes::{Contents, Record, Repository, Rights};
 
 /// Reads all data of a backup's volumes, and fails if it is damaged or partial.
 pub async fn verify(layout: &Layout, shelf: &Shelf, name: &str, contents: &Contents) -> Result<()> {
