@@ -19,7 +19,7 @@ use super::references::{self, Kind, Reference};
 
 /// In the configuration directory. A token may be revoked since, and a member's record is of the store that was. The schedule is in
 /// the store. With an import's record, a restore for a trial could move the real volumes.
-const LEFT_OUT: [&str; 5] = ["tokens", "members", "backups.json", "import.json", LOST_AND_FOUND];
+const LEFT_OUT: [&str; 6] = ["tokens", "members", "backups.json", "backups.key", "import.json", LOST_AND_FOUND];
 const MAX_ENTRIES: usize = 10_000;
 const MAX_BYTES: u64 = 256 << 20;
 /// A file of this size fits whatever came before it, so that no large one pushes a key out.

@@ -21,6 +21,7 @@ pub mod restore;
 pub mod retention;
 pub mod s3;
 pub mod schedule;
+mod server_key;
 mod servers;
 mod shelf;
 pub mod snapshot;

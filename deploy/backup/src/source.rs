@@ -37,7 +37,7 @@ impl Access {
     pub fn passphrases(&self, schedules: &[Schedule]) -> Result<Passphrases> {
         Passphrases::of_command(
             self.passphrase_file.as_deref(),
-            schedules.iter().filter_map(|it| it.passphrase.clone()),
+            schedules.iter().filter(|it| !it.is_locked).filter_map(|it| it.passphrase.clone()),
         )
     }
 

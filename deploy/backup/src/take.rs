@@ -16,7 +16,7 @@ use super::passphrase::Passphrases;
 use super::present::Present;
 use super::volumes::{self, Contents};
 use super::workspace::{Workspace, temporary};
-use super::{contents, snapshot, verify};
+use super::{contents, server_key, snapshot, verify};
 
 /// More than a rotation of keys has steps.
 const ATTEMPTS: usize = 6;
@@ -65,7 +65,7 @@ pub async fn take_in(
     volumes: Option<&Contents>,
 ) -> Result<Taken> {
     let [plain, sealed, opened] = ["plain", "sealed", "opened"].map(|name| workspace.path().join(name));
-    let index = save(layout, present, fingerprint, volumes, &plain).await?;
+    let index = save(layout, present, fingerprint, volumes, passphrase.is_some(), &plain).await?;
     if let Some(passphrase) = passphrase {
         let seal = || {
             let mut draft = temporary(&sealed)?;
@@ -88,6 +88,7 @@ async fn save(
     present: &Present,
     fingerprint: String,
     volumes: Option<&Contents>,
+    is_encrypted: bool,
     file: &Path,
 ) -> Result<Index> {
     let snapshot = file.with_file_name(archive::SNAPSHOT);
@@ -124,6 +125,10 @@ async fn save(
             credentials: before,
             fingerprint,
         };
+        if is_encrypted && let Ok(key) = files::read(&server_key::file(layout)) {
+            let path = server_key::restored_file(&Layout::new(""));
+            contents.entries.push(Entry { path, mode: 0o600, content: Some(key) });
+        }
         if let Some(secret) = volumes.and_then(|volumes| volumes.secret.clone()) {
             let path = volumes::secret_file(&Layout::new(""));
             contents.entries.retain(|entry| entry.path != path);

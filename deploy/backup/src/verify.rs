@@ -21,6 +21,7 @@ use super::archive::{self, Index, Missing};
 use super::passphrase::Passphrases;
 use super::shelf::Shelf;
 use super::snapshot::{self, Summary};
+use super::volumes::Contents;
 use super::workspace::Workspace;
 use super::{contents, references};
 
@@ -35,6 +36,8 @@ pub struct Verified {
     pub may_be_stale: bool,
     /// Its store has PersistentVolumes.
     pub has_volumes: bool,
+    /// If it has data of volumes, which is not read here: what makes that partial.
+    pub flaws_of_volumes: Option<Vec<String>>,
     /// What was checked, and what is missing.
     pub lines: Vec<String>,
 }
@@ -99,7 +102,16 @@ pub fn unpacked(backup: &Layout) -> Result<Verified> {
     });
     lines.extend(missing(&cluster, index.as_ref()).iter().map(|it| format!("Missing:   {} ({})", it.path, it.reason)));
     let may_be_stale = index.is_some_and(|index| index.may_be_stale);
-    Ok(Verified { time, revision: summary.revision, may_be_stale, has_volumes: summary.has_volumes(), lines })
+    let volumes = Contents::of_unpacked(backup.root())?;
+    let flaws_of_volumes = Some(volumes.flaws()).filter(|flaws| volumes.has_data() || !flaws.is_empty());
+    Ok(Verified {
+        flaws_of_volumes,
+        time,
+        revision: summary.revision,
+        may_be_stale,
+        has_volumes: summary.has_volumes(),
+        lines,
+    })
 }
 
 /// A restore takes nothing else, and a link would lead the checks out of the backup.

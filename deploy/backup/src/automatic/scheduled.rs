@@ -80,7 +80,10 @@ pub async fn keep(layout: &Layout, server: &str) {
         if let Ok(outcome) = tokio::time::timeout(POLL, work).await {
             if let Some((attempts, schedule)) = all.get_mut(schedule).zip(view.record.find(schedule)) {
                 // After a backup, the new state ends the attempts. Otherwise the process has left the backup to somebody else.
-                let pause = head_start(schedule).min(schedule.every.unsigned_abs());
+                // The backups of a restored cluster wait for the end of the restore, and its problems are to show soon after.
+                let is_just_restored = schedule.state.store != view.store && schedule.state.waits_until.is_none();
+                let pause =
+                    if is_just_restored { POLL } else { head_start(schedule).min(schedule.every.unsigned_abs()) };
                 let outcome = match outcome {
                     Outcome::Done => Outcome::Postponed("no server that has their location takes them", pause),
                     other => other,

@@ -6,7 +6,7 @@ use keelson_supervisor::files;
 
 use super::{NONE, Options, next, show};
 use crate::retention::Periods;
-use crate::schedule::record::{self, View};
+use crate::schedule::record::{self, Record, View};
 use crate::schedule::writer::{self, Access};
 use crate::schedule::{Lock, Schedule, State, run};
 use crate::shelf::Shelf;
@@ -21,15 +21,28 @@ fn meant<'a>(schedules: &'a [Schedule], location: Option<&str>, server: &str) ->
         candidates.extend(schedules);
     }
     if candidates.len() > 1 {
-        candidates.retain(|schedule| schedule.state.server == server);
+        let has_own = candidates.iter().any(|schedule| schedule.name == server);
+        candidates.retain(|schedule| if has_own { schedule.name == server } else { schedule.state.server == server });
     }
     match candidates[..] {
         [only] => Ok(Some(only)),
         _ if schedules.is_empty() => Ok(None),
         _ => Err(Error::new("the cluster has several schedules")
-            .listing(schedules.iter().map(|it| format!("{}, taken by {}", it.shelf, it.state.server)).collect())
-            .hint("name the location of one, or type the command on the server that takes it")),
+            .listing(
+                schedules
+                    .iter()
+                    .map(|it| format!("{}: to {}, taken by {}", it.name, it.shelf, it.state.server))
+                    .collect(),
+            )
+            .hint("name one with --schedule NAME")),
     }
+}
+
+/// Like [`meant`], unless `--schedule` names one.
+fn chosen<'a>(record: &'a Record, options: &Options, server: &str) -> Result<Option<&'a Schedule>> {
+    let Some(name) = &options.schedule else { return meant(&record.schedules, options.target.as_deref(), server) };
+    let unknown = || Error::new(format!("the cluster has no schedule {name}")).hint("see `keelson backup`");
+    record.find(name).ok_or_else(unknown).map(Some)
 }
 
 pub async fn turn_off(layout: &Layout, options: &Options) -> Result<()> {
@@ -38,7 +51,7 @@ pub async fn turn_off(layout: &Layout, options: &Options) -> Result<()> {
     if let Some(location) = location.filter(|it| !view.record.schedules.iter().any(|own| own.shelf.is_at(it))) {
         return Err(Error::new(format!("no backups are scheduled to {location}")).hint("see `keelson backup`"));
     }
-    match meant(&view.record.schedules, location, &server)? {
+    match chosen(&view.record, options, &server)? {
         Some(schedule) => drop(record::update(layout, |record| record.set(&schedule.name, None)).await?),
         None => files::remove(&layout.backup_schedule())?,
     }
@@ -47,7 +60,7 @@ pub async fn turn_off(layout: &Layout, options: &Options) -> Result<()> {
 
 pub async fn set(layout: &Layout, options: &Options) -> Result<()> {
     let (view, server) = (View::current(layout).await?, Cluster::demand(layout)?.node_names().remove(0));
-    let earlier = meant(&view.record.schedules, options.target.as_deref(), &server)?;
+    let earlier = chosen(&view.record, options, &server)?;
     // The terminal is asked before the lock is taken, so that nobody's backups wait for a person.
     let mut schedule = changed(layout, earlier, options, &server)?;
     let lock = Lock::acquire(layout).await?;
@@ -113,7 +126,7 @@ fn changed(layout: &Layout, earlier: Option<&Schedule>, options: &Options, serve
         say!("Warning: backups fail when the session token expires. Use --s3-credentials-file, and renew it there.");
     }
     let mut schedule = match earlier {
-        Some(earlier) => Schedule { shelf, every, state: State::default(), ..earlier.clone() },
+        Some(earlier) => Schedule { shelf, every, is_locked: false, state: State::default(), ..earlier.clone() },
         None => Schedule {
             name: server.to_owned(),
             secret: volumes::server_secret(layout)?,
@@ -127,6 +140,7 @@ fn changed(layout: &Layout, earlier: Option<&Schedule>, options: &Options, serve
             volumes: Some(options.volume_settings(None)),
             is_without_volumes: false,
             mount_point: None,
+            is_locked: false,
             state: State::default(),
         },
     };
@@ -146,10 +160,12 @@ fn changed(layout: &Layout, earlier: Option<&Schedule>, options: &Options, serve
     } else if let Some(file) = options.passphrase_file() {
         (schedule.passphrase, schedule.passphrase_file) = (Some(passphrase::read(&file)?), s3::lasting(&file));
         schedule.is_unencrypted = false;
-    } else if earlier.is_none() {
+    } else if earlier.is_none_or(|earlier| earlier.is_locked && earlier.passphrase.is_some()) {
         schedule.passphrase = Some(passphrase::ask_for_new()?);
     }
-    if earlier.is_some_and(|earlier| earlier.passphrase.is_some() && earlier.passphrase != schedule.passphrase) {
+    if earlier.is_some_and(|earlier| {
+        !earlier.is_locked && earlier.passphrase.is_some() && earlier.passphrase != schedule.passphrase
+    }) {
         output::warn("The passphrase changes. Keep the earlier one for the backups that exist.");
     }
     Ok(schedule)

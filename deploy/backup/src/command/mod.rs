@@ -50,7 +50,7 @@ pub async fn backup(layout: &Layout, options: Options) -> Result<()> {
             output::lines([format!("On this server, {advice}")])
         }
         Options { target: Some(_), every: None, .. } if options.names_a_schedule() => {
-            Err(Error::new("the flags that begin with --keep are for a schedule")
+            Err(Error::new("--schedule and the flags that begin with --keep are for a schedule")
                 .hint("add --every, such as --every 6h"))
         }
         Options { target: Some(target), every: None, .. } => save::save(layout, target, &options).await,

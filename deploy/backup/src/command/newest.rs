@@ -27,6 +27,7 @@ pub struct Good {
     /// For a shell of root's on this machine. It stops what runs of the cluster, and deletes nothing.
     pub restore_command: String,
     revision: i64,
+    flaws_of_volumes: Option<Vec<String>>,
     /// Why newer ones were passed over. The cause may pass, or be mended.
     passed_over: Vec<String>,
 }
@@ -36,8 +37,19 @@ impl Good {
     pub fn advice(&self) -> String {
         let Good { location, time, restore_command, .. } = self;
         let passed_over: String = self.passed_over.iter().map(|why| format!(" Passed over: {why}.")).collect();
+        let (what, volumes) = match self.flaws_of_volumes.as_deref() {
+            None => ("good backup", String::new()),
+            Some([]) => (
+                "backup with a good store",
+                " Its volumes were not read: `keelson backup verify` does that.".to_owned(),
+            ),
+            Some([flaw, ..]) => (
+                "backup with a good store",
+                format!(" It is partial, so take lost volumes from an earlier one: {flaw}."),
+            ),
+        };
         format!(
-            "the newest good backup is {location}, taken {time:.0} ({}).{passed_over} To restore it: {restore_command}",
+            "the newest {what} is {location}, taken {time:.0} ({}).{volumes}{passed_over} To restore it: {restore_command}",
             local::age(*time)
         )
     }
@@ -68,7 +80,7 @@ pub async fn newest_good(layout: &Layout) -> Result<Good> {
     let earlier = record::read_own_file(layout).ok().flatten().filter(|earlier| earlier.name.is_empty());
     let own_name = Cluster::demand(layout).map(|cluster| cluster.node_names().remove(0)).unwrap_or_default();
     schedules.extend(earlier.map(|earlier| Schedule { name: own_name, ..earlier }));
-    for schedule in &schedules {
+    for schedule in schedules.iter().filter(|schedule| !schedule.is_locked) {
         if is_later(&good, schedule.state.last_good.or(Some(Timestamp::MAX))) {
             good = newer(good, scheduled(layout, schedule, &mut failures).await);
         }
@@ -131,7 +143,14 @@ async fn verified(
         (verify::stored(layout, shelf, name, &Passphrases::exactly(passphrase)).await, shelf.location(name));
     let verified = verified.inspect_err(|error| failures.push(format!("{name}: {error}"))).ok()?;
     let restore_command = restore_command(layout, &location, &flags) + note;
-    Some(Good { location, time: verified.time, restore_command, revision: verified.revision, passed_over: Vec::new() })
+    Some(Good {
+        location,
+        time: verified.time,
+        restore_command,
+        revision: verified.revision,
+        flaws_of_volumes: verified.flaws_of_volumes,
+        passed_over: Vec::new(),
+    })
 }
 
 fn restore_command(layout: &Layout, location: &str, flags: &[(&str, String)]) -> String {

@@ -65,6 +65,10 @@ pub struct Options {
     #[arg(long, value_name = "N", group = "settings", value_parser = value_parser!(u16).range(..=900))]
     pub(super) keep_monthly: Option<u16>,
 
+    /// The schedule to change or turn off, if the cluster has several
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["now", "local", "newest"])]
+    pub(super) schedule: Option<String>,
+
     /// Take no more scheduled backups; with a LOCATION, no more to that one
     #[arg(long)]
     pub(super) off: bool,
@@ -135,7 +139,9 @@ pub enum Local {
 impl Options {
     /// Returns true if a flag is given that only a schedule has.
     pub(super) fn names_a_schedule(&self) -> bool {
-        self.every.is_some() || self.keep.or(self.keep_daily).or(self.keep_weekly).or(self.keep_monthly).is_some()
+        self.schedule.is_some()
+            || self.every.is_some()
+            || self.keep.or(self.keep_daily).or(self.keep_weekly).or(self.keep_monthly).is_some()
     }
 
     /// Returns true if a flag is given that says how backups are taken.

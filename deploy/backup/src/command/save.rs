@@ -17,7 +17,10 @@ pub const STALE: &str = "it was taken without a quorum, and may lack acknowledge
 pub async fn save(layout: &Layout, target: &str, options: &Options) -> Result<()> {
     let schedules = View::cached(layout).record.schedules;
     let (shelf, name) = options.access.shelf_of_file(target, &schedules)?;
-    let passphrase = match (options.passphrase_file(), schedules.iter().find_map(|it| it.passphrase.clone())) {
+    let passphrase = match (
+        options.passphrase_file(),
+        schedules.iter().filter(|it| !it.is_locked).find_map(|it| it.passphrase.clone()),
+    ) {
         _ if options.unencrypted => None,
         (Some(file), _) => Some(passphrase::read(&file)?),
         (None, Some(known)) => {

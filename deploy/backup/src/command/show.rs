@@ -39,6 +39,7 @@ pub async fn schedules(layout: &Layout, view: &View) -> Result<Vec<String>> {
     }
     let mut problems = Vec::new();
     for schedule in &view.record.schedules {
+        output::lines((view.record.schedules.len() > 1).then(|| format!("Schedule {}:", schedule.name)))?;
         output::lines([heading(schedule)])?;
         let found = inspect(layout, schedule, view).await;
         problems.extend(found.unwrap_or_else(|error| vec![error.to_string()]));

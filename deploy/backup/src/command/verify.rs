@@ -23,7 +23,11 @@ pub async fn verify(layout: &Layout, location: Option<&str>, access: &Access, ex
             return Err(Error::new("which backup is to be verified?").hint("type: keelson backup verify LOCATION"));
         }
         for schedule in schedules {
-            let none = || Error::new(format!("{} has no scheduled backup on this server", schedule.shelf));
+            let none = || {
+                let (shelf, server) = (&schedule.shelf, &schedule.state.server);
+                Error::new(format!("{shelf} has no scheduled backup on this server"))
+                    .hint(format!("verify them on {server}"))
+            };
             let name = schedule.taken().await?.pop().ok_or_else(none)?;
             let passphrases = access.passphrases(std::slice::from_ref(&schedule))?;
             check(layout, &Source { shelf: schedule.shelf, name, passphrases }, extract).await?;

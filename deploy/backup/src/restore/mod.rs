@@ -22,6 +22,8 @@ use keelson_supervisor::machine::slot;
 use keelson_supervisor::processes::{self, supervisor};
 use keelson_supervisor::{keys, machine, store};
 
+use crate::retention::Name;
+use crate::schedule::record::View;
 use crate::source::{Access, Source};
 use crate::trial;
 use crate::volumes::{Contents, pushed};
@@ -136,6 +138,12 @@ pub async fn restore(
     files::remove(&awaited_volumes(layout))?;
     if options.trial {
         return Ok(());
+    }
+    if Name::parse(&source.name).is_some() && View::peek(layout).await.is_empty() {
+        output::warn(
+            "Warning: no backups are scheduled, because the release that took this one kept its schedule outside it. \
+             To go on: keelson backup DIRECTORY --every 6h",
+        );
     }
     report(&options.parts.lost_nodes()).await
 }

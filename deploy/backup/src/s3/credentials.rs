@@ -31,7 +31,7 @@ pub struct Options {
 }
 
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-struct Keys {
+pub struct Keys {
     key_id: String,
     secret: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -42,7 +42,7 @@ struct Keys {
 pub struct Credentials {
     /// Those of a file are stored too, as they were at the last backup, for a server that does not have the file.
     #[serde(flatten)]
-    keys: Keys,
+    pub(super) keys: Keys,
     /// With the profile.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     credentials_file: Option<(PathBuf, String)>,
@@ -68,7 +68,9 @@ impl Options {
             return Ok(Credentials { keys: read(file, &self.s3_profile)?, credentials_file, metadata_endpoint: None });
         }
         let keys = Keys::by_name(|name| std::env::var(name.to_uppercase()).ok());
-        if let Some(earlier) = earlier.filter(|earlier| keys.is_err() || !earlier.flags().is_empty()) {
+        if let Some(earlier) =
+            earlier.filter(|it| !it.flags().is_empty() || (keys.is_err() && it.keys != Keys::default()))
+        {
             return Ok(earlier.clone());
         }
         let keys = keys.map_err(|missing| {

@@ -31,7 +31,7 @@ use checksums::Checksums;
 use credentials::Credentials;
 use transport::Transport;
 
-pub use credentials::lasting;
+pub use credentials::{Keys, lasting};
 pub use session::Session;
 
 /// A larger file is uploaded in parts of this size. S3 takes 10,000 parts.
@@ -141,6 +141,10 @@ impl Bucket {
                 self.ca_copies.insert(file.clone(), text);
             }
         }
+    }
+
+    pub fn keys_mut(&mut self) -> &mut Keys {
+        &mut self.credentials.keys
     }
 
     /// Whether its credentials expire and nothing renews them.

@@ -6,6 +6,7 @@
 mod lock;
 pub mod record;
 pub mod run;
+mod secrets;
 pub mod writer;
 
 use std::path::PathBuf;
@@ -56,6 +57,9 @@ pub struct Schedule {
     /// The mount point of the directory, on the server that takes the backups.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mount_point: Option<PathBuf>,
+    /// This server cannot open its [`secrets`], so its passphrase and its S3 keys are empty.
+    #[serde(default)]
+    pub is_locked: bool,
     #[serde(default)]
     pub state: State,
 }

@@ -14,9 +14,11 @@ use keelson_supervisor::{files, incarnation, keys};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
+use super::secrets::Vault;
 use super::{Schedule, State};
 use crate::present::{Present, SCHEDULES};
 use crate::retention::Periods;
+use crate::server_key::{self, ServerKey};
 use crate::{volumes, workspace};
 
 const SEALED: SealedKey = SealedKey { key: SCHEDULES, what: "the schedules of backups" };
@@ -30,6 +32,14 @@ pub struct Record {
     changed: Timestamp,
     /// The stamp of the file that was imported from each server, which a full disk may keep from being rewritten.
     imported: BTreeMap<String, Option<String>>,
+}
+
+/// The record as the store has it, with the schedules' secrets in the vault.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Stored {
+    record: Record,
+    vault: Vault,
 }
 
 /// What this server knows.
@@ -91,10 +101,10 @@ impl View {
         update(layout, |_| {}).await
     }
 
-    /// Returns the schedules without writing anything, and from this server's copy if the store does not respond.
+    /// Returns the schedules without their secrets and without writing anything, and from this server's copy if the store does not respond.
     pub async fn peek(layout: &Layout) -> Vec<Schedule> {
-        let read = async { SEALED.read::<Record>(layout, &keys::sealing_secret(layout)?).await };
-        let stored = read.await.ok().and_then(|(record, _)| record);
+        let read = async { SEALED.read::<Stored>(layout, &keys::sealing_secret(layout)?).await };
+        let stored = read.await.ok().and_then(|(stored, _)| Some(stored?.record));
         let cached = View::cached(layout).record;
         stored.filter(|stored| stored.changed >= cached.changed).unwrap_or(cached).schedules
     }
@@ -104,11 +114,15 @@ impl View {
 pub async fn update(layout: &Layout, change: impl Fn(&mut Record)) -> Result<View> {
     let (secret, store) = (keys::sealing_secret(layout)?, Present::confirmed(layout).await?.store);
     let server = Cluster::demand(layout)?.node_names().remove(0);
+    let own_keys = ServerKey::load(layout)?;
     for _ in 0..MAX_CONFLICTS {
         let mut view = View::cached(layout);
-        let (stored, revision) = SEALED.read::<Record>(layout, &secret).await?;
+        let (stored, revision) = SEALED.read::<Stored>(layout, &secret).await?;
         let stored = stored.unwrap_or_default();
         let before = json!(stored);
+        let Stored { record: mut stored, mut vault } = stored;
+        let known = if stored.changed == view.record.changed { &view.record.schedules[..] } else { &[] };
+        vault.unlock(&mut stored.schedules, &own_keys, known);
         // Otherwise the store has gone back to before the schedule's last change.
         if stored.changed >= view.record.changed {
             view.record = stored;
@@ -121,7 +135,10 @@ pub async fn update(layout: &Layout, change: impl Fn(&mut Record)) -> Result<Vie
             view.record.set(&server, Some(imported(layout, earlier.clone(), &server, store)?));
         }
         change(&mut view.record);
-        if json!(view.record) != before && SEALED.write(layout, &secret, &view.record, revision).await?.is_none() {
+        let mut record = view.record.clone();
+        vault.lock(&mut record.schedules, &server, &own_keys);
+        let stored = Stored { record, vault };
+        if json!(stored) != before && SEALED.write(layout, &secret, &stored, revision).await?.is_none() {
             continue;
         }
         (view.store, view.cluster) = (store, incarnation::cluster_id(layout)?);
@@ -166,11 +183,13 @@ fn imported(layout: &Layout, earlier: Schedule, server: &str, store: u64) -> Res
 
 /// A `backups.json` that cannot be read is not removed, since it may have a schedule that nobody has imported.
 fn save(layout: &Layout, view: &View, server: &str, is_own_file_readable: bool) -> Result<()> {
+    // The secrets that a restored key opens are in envelopes for this server by now.
+    files::remove(&server_key::restored_file(layout))?;
     if view.record.changed == Timestamp::default() {
         return Ok(());
     }
     files::write(&view_file(layout), json!(view).to_string().as_bytes(), 0o600)?;
-    match view.record.find(server).filter(|own| own.state.server == server) {
+    match view.record.find(server).filter(|own| own.state.server == server && !own.is_locked) {
         Some(own) => {
             let settings = json!(Schedule { state: State::default(), ..own.clone() });
             files::write(&layout.backup_schedule(), format!("{settings:#}").as_bytes(), 0o600)

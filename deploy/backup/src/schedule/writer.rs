@@ -23,7 +23,7 @@ struct Marker {
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Access {
     Granted,
-    /// This server does not have the schedule's directory.
+    /// This server does not have the schedule's directory, or not its secrets.
     Elsewhere,
     /// The cluster was restored, and its original would have written again by this time.
     Wait(Timestamp),
@@ -42,6 +42,9 @@ pub async fn mark(layout: &Layout, schedule: &Schedule, store: u64) -> Result<()
 }
 
 pub async fn access(layout: &Layout, schedule: &Schedule, view: &View) -> Result<Access> {
+    if schedule.is_locked {
+        return Ok(Access::Elsewhere);
+    }
     let is_own_server = schedule.state.server == Cluster::demand(layout)?.node_names()[0];
     // A machine that has replaced the server has its name, and not its disks.
     let has_written = is_own_server && record::last_file(layout).exists();
@@ -87,6 +90,12 @@ fn refuse_unmounted(schedule: &Schedule) -> Result<()> {
 }
 
 pub fn directory_is_lost(schedule: &Schedule) -> Error {
+    if schedule.is_locked {
+        return Error::new(
+            "this server lacks the schedule's passphrase or S3 keys, which an unencrypted backup does not hold",
+        )
+        .hint(format!("give them again: {}", schedule.command()));
+    }
     Error::new(format!(
         "this server lacks the directory {} in which {} had them",
         schedule.shelf, schedule.state.server

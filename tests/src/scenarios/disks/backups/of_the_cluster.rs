@@ -66,6 +66,7 @@ pub fn is_whole_and_encrypted_by_default() -> Result<()> {
     keelson(&format!("restore {full} --claim=default/db --to=$SAFE.out"))?;
     shell("seq 9999 | cmp - $SAFE.out/volume/rows")?;
 
+    assert_says(&keelson("backup --newest")?, "Its volumes were not read");
     shell("rm -r $SAFE/*")?;
     assert_fails(keelson("backup"), "is gone from");
     keelson("backup --now")?;
@@ -98,9 +99,23 @@ pub fn takes_in_the_schedules_of_an_earlier_release() -> Result<()> {
     for machine in [&first, &second] {
         eventually("the owner has chosen", || keelson(&site, machine, "status"))?;
     }
-    keelson(&site, &first, "backup $SAFE/1 --off")?;
+    let plain = newest(&site, &first, "$SAFE/0")?;
+    keelson(&site, &first, "backup $SAFE/0 --every=6h --schedule=second")?;
+    assert_fails(keelson(&site, &first, "backup --off --schedule=third"), "no schedule third");
+    keelson(&site, &first, "backup --off --schedule=second")?;
     assert_eq!(keelson(&site, &second, "backup")?.matches("stay, and").count(), 1);
-    Ok(())
+
+    // The unencrypted backup of one schedule does not have the passphrase of the other.
+    for machine in [&first, &second] {
+        keelson(&site, machine, "down")?;
+    }
+    let bare = site.fleet.machine("bare")?;
+    keelson(&site, &bare, &format!("restore {plain} --move=node-1=second"))?;
+    until_it_fails(&site, &bare, "status", "lacks the schedule's passphrase")?;
+    let encrypted = newest(&site, &bare, "$SAFE/1")?;
+    assert_fails(keelson(&site, &bare, &format!("backup verify {encrypted}")), "it is encrypted");
+    assert_fails(keelson(&site, &bare, "backup --schedule=second --every=1h"), "it needs a passphrase");
+    keelson(&site, &bare, &format!("backup $SAFE/1 --every=1h {PASSPHRASE}")).map(drop)
 }
 
 pub fn outlives_its_server() -> Result<()> {
