@@ -6,10 +6,8 @@
 //! higher one, and `--mark-compacted` has every watch and every list by revision from before begin anew, as in etcd.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use clap::Args;
-use keelson_wire::etcdserverpb::PutRequest;
 use keelson_wire::raft as wire;
 use keelson_wire::raft::JournalFrame;
 use prost::Message as _;
@@ -18,9 +16,9 @@ use super::backup_file::Backup;
 use super::id;
 use crate::Error;
 use crate::bootstrap::parse_initial_cluster;
-use crate::disk::{DataDirectory, Filler, Identity, Storage};
+use crate::disk::{DataDirectory, Filler, Identity};
 use crate::journal::Journal;
-use crate::mvcc::{Digest, Key, Writer};
+use crate::mvcc::{Digest, Key};
 
 const CACHE: u64 = 24 << 20;
 
@@ -46,9 +44,6 @@ pub struct Options {
     /// Treat all earlier revisions as compacted, so that clients that have seen a later state list again
     #[arg(long, requires = "bump_revision")]
     mark_compacted: bool,
-    /// Give a key the content of a file, before any client can read the restored value
-    #[arg(long, num_args = 2, value_names = ["KEY", "FILE"])]
-    put: Vec<String>,
 }
 
 /// What a backup holds, in lines.
@@ -72,21 +67,6 @@ pub fn status(file: &Path) -> Result<String, Error> {
          {index:<12} {records:<13} {:.1} MiB",
         backup.bytes as f64 / f64::from(1 << 20)
     ))
-}
-
-/// Writes keys to a restored state. `arguments` has each key before the file with its value.
-fn put(state: Arc<dyn Storage>, arguments: &[String]) -> Result<(), Error> {
-    let mut writer = Writer::open(state.clone())?;
-    for [key, file] in arguments.as_chunks().0 {
-        let value = std::fs::read(file).map_err(|error| Error::Options(format!("cannot read {file}: {error}")))?;
-        let request = PutRequest { key: key.clone().into(), value: value.into(), ..PutRequest::default() };
-        let outcome = writer.apply(&wire::Command { change: Some(wire::command::Change::Put(request)) })?;
-        if let Some(wire::outcome::Result::Refusal(rejection)) = outcome.result {
-            return Err(Error::Options(format!("cannot put {key}: {rejection:?}")));
-        }
-    }
-    writer.finish()?;
-    Ok(state.sync()?)
 }
 
 pub fn restore(options: &Options) -> Result<String, Error> {
@@ -138,9 +118,6 @@ pub fn restore(options: &Options) -> Result<String, Error> {
     filler.put(key, membership.into())?;
     filler.put(Key::Head.encode(), Digest::encode_head(Some(digest), &head).into())?;
     filler.finish()?;
-    if !options.put.is_empty() {
-        put(Arc::new(state), &options.put)?;
-    }
     let mut journal = Journal::open(&directory.log_path())?;
     let vote = wire::Vote { term: 1, node: ids[0], committed: false };
     journal.write(JournalFrame {

@@ -14,7 +14,6 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use keelson_cli::history::start_namespace;
 use keelson_cli::{Error, Result, output, say};
-use keelson_process::identity::revocation::STORE_KEY;
 use keelson_supervisor::cluster::{self, Cluster, Layout, Mark, Network};
 use keelson_supervisor::files::{self, relocate};
 use keelson_supervisor::incarnation::{self, Cause, Serving, Signed, number};
@@ -270,7 +269,7 @@ async fn prepare(layout: &Layout, draft: &Layout, backed_up: Cluster, options: &
         let root = other.root().display();
         return Err(Error::new(format!("nothing was restored: the cluster still runs below {root}")).hint(STILL_RUNS));
     }
-    let revoked = revocations::gather(layout, draft, &backed_up, &serving, neighbour.as_ref()).await?;
+    revocations::gather(layout, draft, &backed_up, &serving, neighbour.as_ref()).await?;
     let mut cluster = backed_up.clone();
     // With its slot it keeps its ports, by which workers and kubeconfigs know it.
     let reserved = slot::reserve(layout.root(), Some(cluster.slot)).or_else(|taken| match cluster.network {
@@ -281,8 +280,7 @@ async fn prepare(layout: &Layout, draft: &Layout, backed_up: Cluster, options: &
     put_back::put_back(layout, draft, &mut cluster)?;
     fit::fit(layout, draft, &mut cluster, options.node_name.as_ref(), &options.addresses)?;
     let latest = incarnation::statements(draft)?.last().map_or(0, Signed::incarnation);
-    cluster.incarnation =
-        restore_store(layout, draft, &cluster, latest.max(incarnation::highest_seen(layout)), revoked.as_deref())?;
+    cluster.incarnation = restore_store(layout, draft, &cluster, latest.max(incarnation::highest_seen(layout)))?;
     incarnation::begin(draft, &cluster, Cause::Restore, former)?;
     Ok(Prepared { backed_up, cluster, _reserved: reserved })
 }
@@ -297,7 +295,7 @@ fn prepare_trial(layout: &Layout, draft: &Layout, backed_up: Cluster) -> Result<
         encryption = Some(layout.configuration().join(TRIAL_ENCRYPTION));
     }
     let cluster = trial::isolate(draft, &backed_up, reserved.slot, encryption)?;
-    restore_store(layout, draft, &cluster, 0, None)?;
+    restore_store(layout, draft, &cluster, 0)?;
     Ok(Prepared { backed_up, cluster, _reserved: reserved })
 }
 
@@ -338,22 +336,14 @@ fn refuse_while_it_serves(serving: &[Serving], is_forced: bool) -> Result<()> {
     Err(error.listing(warning.into_iter().collect()).hint(STILL_RUNS))
 }
 
-/// Returns the revision at which it begins, which is above the backup's and above `known`. `revoked` is a file that replaces the
-/// backup's list of revoked certificates.
-fn restore_store(
-    layout: &Layout,
-    draft: &Layout,
-    cluster: &Cluster,
-    known: u64,
-    revoked: Option<&Path>,
-) -> Result<u64> {
+/// Returns the revision at which it begins, which is above the backup's and above `known`.
+fn restore_store(layout: &Layout, draft: &Layout, cluster: &Cluster, known: u64) -> Result<u64> {
     let snapshot = draft.root().join(archive::SNAPSHOT);
     let (_, revision) = store::hash_and_revision(&snapshot)?;
     let number = number::after(known.max(revision))?;
     let member = cluster.member_names().into_iter().next().ok_or_else(|| Error::new("the backup names no member"))?;
     files::directory(&layout.state().join("store"), 0o700)?;
     files::remove(&restored_store(layout))?;
-    let put = revoked.map(|file| (STORE_KEY, file));
-    store::restore_alone(&snapshot, &restored_store(layout), &member, &cluster.peer_url(0), number - revision, put)?;
+    store::restore_alone(&snapshot, &restored_store(layout), &member, &cluster.peer_url(0), number - revision)?;
     Ok(number)
 }

@@ -117,9 +117,7 @@ pub async fn join(layout: &Layout, options: Options) -> Result<()> {
             progress.step("Comparing the encryption of Secrets", encryption::check(layout, &cluster, &facts)).await?;
         }
         // Within one incarnation, the cluster's list is the later one, and may have had revocations undone.
-        if cluster.is_server()
-            && before.is_some_and(|before| before.has_store() && before.incarnation < cluster.incarnation)
-        {
+        if before.is_some_and(|before| before.has_store() && before.incarnation < cluster.incarnation) {
             revocations::hand_over(layout, &cluster).await?;
         }
         if let Some(aside) = keelson_supervisor::store::set_aside(layout)? {

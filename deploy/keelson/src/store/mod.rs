@@ -51,7 +51,7 @@ pub async fn act(layout: &Layout, endpoints: Endpoints, action: Action) -> Resul
         Action::Snapshot(it) => match it.action {
             Snapshot::Save { file } => snapshots::save(&access()?, &file).await,
             Snapshot::Status { file } => output::show(&store::snapshot_status(&file)?),
-            Snapshot::Restore(options) => snapshots::restore(layout, &options),
+            Snapshot::Restore(options) => snapshots::restore(layout, &options).await,
         },
         Action::Recover(options) => recovery::recover(layout, &options).await,
         Action::Member(it) => members::act(&access()?, it.action).await,

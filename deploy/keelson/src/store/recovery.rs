@@ -5,6 +5,7 @@ use std::path::Path;
 use clap::Args;
 use keelson_cli::{Error, Result, output, say};
 use keelson_formats::terminal::quoted;
+use keelson_supervisor::certs::surviving;
 use keelson_supervisor::cluster::{Cluster, Layout, servers};
 use keelson_supervisor::files::{self, relocate};
 use keelson_supervisor::incarnation::{self, Cause, Signed, number, superseded};
@@ -115,6 +116,9 @@ pub async fn recover(layout: &Layout, options: &Recover) -> Result<()> {
             superseded::refuse(layout, &cluster)?;
             refuse_beside_a_copy(layout, &cluster).await?;
         }
+        // The survivor may lag behind the other members, and with --force behind a cluster that runs elsewhere.
+        let serving = if options.force { incarnation::survey(layout, &cluster).await?.1 } else { Vec::new() };
+        surviving::keep_through_replacement(layout, &cluster, &serving, None).await?;
         (cluster.recovering, cluster.recovering_store) = (Some(member.clone()), store_id(layout, &member));
     }
     let latest = incarnation::statements(layout)?.last().map_or(0, Signed::incarnation);

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use keelson_cli::{Error, Result, output, say};
+use keelson_supervisor::certs::surviving;
 use keelson_supervisor::cluster::{Cluster, Layout, servers};
 use keelson_supervisor::files;
 use keelson_supervisor::incarnation::{self, Cause, Signed, number};
@@ -89,7 +90,7 @@ impl Pending {
     }
 }
 
-pub fn restore(layout: &Layout, options: &RestoreOptions) -> Result<()> {
+pub async fn restore(layout: &Layout, options: &RestoreOptions) -> Result<()> {
     let resolved = |path: &std::path::Path| {
         let path = std::path::absolute(path).ok()?;
         path.ancestors().find_map(|above| Some(above.canonicalize().ok()?.join(path.strip_prefix(above).ok()?)))
@@ -106,6 +107,8 @@ pub fn restore(layout: &Layout, options: &RestoreOptions) -> Result<()> {
         return Err(Error::new("the cluster runs").hint("stop it first: keelson down"));
     }
     let (hash, revision) = hash_and_revision(&options.file)?;
+    let (_, serving) = incarnation::survey(layout, &cluster).await?;
+    surviving::keep_through_replacement(layout, &cluster, &serving, Some(&options.file)).await?;
     let source = format!("{hash} {} {}", options.initial_cluster, options.initial_cluster_token);
     let before = Pending::load(layout)?;
     let mut names = options.initial_cluster.split(',').filter_map(|member| member.split_once('='));

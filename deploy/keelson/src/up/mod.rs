@@ -154,7 +154,11 @@ async fn start_server(layout: &Layout, cluster: &Cluster, facts: &Facts, progres
     warn_of_firewalls(cluster);
     progress.step("Starting the processes", async { start(layout, cluster) }).await?;
     // One that joins has to be let in before its API server finds anything.
-    progress.step("Waiting for the store's members", store::settle(layout, cluster, MEMBERS_LIMIT)).await?;
+    let settled = async {
+        store::settle(layout, cluster, MEMBERS_LIMIT).await?;
+        waiting::wait_for_revocations(layout, cluster).await
+    };
+    progress.step("Waiting for the store's members", settled).await?;
     let client = api::client(layout)?;
     progress.step("Waiting for the API server", waiting::wait_until_served(layout, &client)).await?;
     progress.step("Waiting for the nodes", wait_for_nodes(layout, cluster)).await

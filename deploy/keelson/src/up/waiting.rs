@@ -8,6 +8,7 @@ use keelson_client::Client;
 use keelson_client::nodes::{is_ready, ready_condition};
 use keelson_objects::cloud::UNINITIALIZED_TAINT;
 use keelson_supervisor::api::nodes;
+use keelson_supervisor::certs::revocation_files::RevocationFile;
 use keelson_supervisor::cluster::{Cluster, Layout, Mark, Part};
 use keelson_supervisor::incarnation::{self, superseded};
 use keelson_supervisor::processes::{Record, supervisor};
@@ -50,6 +51,19 @@ pub async fn unless_superseded(
     };
     let _ = timeout(STOP_TIMEOUT, stopped).await;
     superseded::refuse(layout, cluster)
+}
+
+/// Waits until the store has the revocations that have survived a restore or a recovery. No API server starts here before that.
+pub async fn wait_for_revocations(layout: &Layout, cluster: &Cluster) -> Result<()> {
+    let delivered = async {
+        while !cluster.is_trial && RevocationFile::Pending.exists(layout) {
+            sleep(POLL).await;
+        }
+    };
+    Deadline::after(layout, SERVED_LIMIT).limit(delivered).await.ok_or_else(|| {
+        Error::new("the store still lacks the revocations that this machine has kept")
+            .hint("`keelson logs supervisor` says why. If the list is damaged, delete the key /keelson/revoked-certificates with etcdctl")
+    })
 }
 
 /// Waits until the API server responds.

@@ -22,7 +22,8 @@ pub async fn start(layout: &Layout, cluster: &Cluster, progress: &mut Progress) 
             rollout::wait_for_processes(layout, cluster).await
         };
         progress.step("Starting the store's member", processes).await?;
-        progress.step("Catching up with the servers", wait_for_vote(layout, cluster)).await
+        progress.step("Catching up with the servers", wait_for_vote(layout, cluster)).await?;
+        waiting::wait_for_revocations(layout, cluster).await
     };
     waiting::unless_superseded(layout, cluster, rollout::guarded(layout, cluster, started)).await?;
     say!("\nThis machine is the witness {} of the cluster.", cluster.machine_name());

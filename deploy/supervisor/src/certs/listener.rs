@@ -168,7 +168,7 @@ async fn respond(layout: &Layout, cluster: &Cluster, shown: &[u8], peer: IpAddr,
             return Err(Error::new(format!("the cluster has no node {node}")).hint("join again with a new token"));
         }
         let subject = Subject { incarnation: request.incarnation.unwrap_or(0), ..Subject::of_node(node, peer) };
-        certificate = Some(Authority::ensure(layout)?.sign(&pem, &subject)?);
+        certificate = Some(Authority::ensure(layout)?.sign_renewal(&pem, &subject, shown)?);
         // After signing: a revocation that comes between covers the new certificate, too.
         revoked::refuse(layout, shown).await?;
         tracing::info!(node, %peer, "renewed a worker's certificate");

@@ -4,9 +4,10 @@
 //! machine says on its Node how far it is ([`report`]).
 
 pub mod authorities;
+pub mod handover;
 mod listener;
-pub mod remembered_revocations;
 pub mod renewal;
 pub mod report;
+pub mod revocation_files;
 pub mod revoked;
 pub mod surviving;

@@ -5,7 +5,7 @@
 use keelson_cli::{Error, Result};
 use keelson_process::identity::revocation::{Entry, STORE_KEY};
 
-use super::remembered_revocations;
+use super::revocation_files::RevocationFile;
 use crate::cluster::Layout;
 use crate::incarnation;
 use crate::pki::Certificate;
@@ -53,13 +53,16 @@ pub fn is_rejection(error: &keelson_client::Error) -> bool {
 
 /// Edits the list by compare-and-swap. No API server may have read it yet when this returns.
 pub async fn change(layout: &Layout, edit: impl Fn(&mut Vec<Entry>) -> Result<()>) -> Result<()> {
-    let entries = change_in(&Access::own(layout)?, edit).await?;
-    // A full disk must not keep a revocation from being confirmed.
-    let saved = incarnation::cluster_id(layout).and_then(|id| remembered_revocations::save(layout, &id, &entries));
+    keep_copy(layout, &change_in(&Access::own(layout)?, edit).await?);
+    Ok(())
+}
+
+/// Saves the list on this machine. A failure is only logged, since a full disk must not keep a revocation from being confirmed.
+pub(super) fn keep_copy(layout: &Layout, entries: &[Entry]) {
+    let saved = incarnation::cluster_id(layout).and_then(|id| RevocationFile::LastSeen.save(layout, &id, entries));
     if let Err(error) = saved {
         tracing::warn!(%error, "cannot keep a copy of the list of revoked certificates");
     }
-    Ok(())
 }
 
 /// Edits the list of any store, and returns it as it was written.

@@ -22,7 +22,8 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
-use crate::certs::renewal;
+use crate::certs::revocation_files::RevocationFile;
+use crate::certs::{handover, renewal};
 use crate::cluster::{Cluster, Layout};
 use crate::join::listener;
 use crate::plan::{self, Stage, gateway};
@@ -88,8 +89,11 @@ async fn supervise(layout: Layout, backups: Backups) -> Result<()> {
         }
         end_unplanned(&layout, &cluster, &facts).await;
         let (stage, stages) = watch::channel(None::<Stage>);
+        let has_real_store = cluster.has_store() && !cluster.is_trial;
+        let lacks_revocations = has_real_store && RevocationFile::Pending.exists(&layout);
         let tasks: Vec<_> = plan::processes(&cluster, &layout, &facts)
             .into_iter()
+            .filter(|spec| !lacks_revocations || spec.stage == Stage::Store)
             .map(|spec| (spec.stage, keelson_process::spawn(restarts::keep(layout.clone(), spec, stages.clone()))))
             .collect();
         let own = (layout.clone(), cluster.clone(), facts.clone());
@@ -101,6 +105,8 @@ async fn supervise(layout: Layout, backups: Backups) -> Result<()> {
             _ = interrupt.recv() => true,
             () = supervised!("certificates", renewal::keep(&layout, &cluster)), if !cluster.is_trial => false,
             _ = reload.recv() => false,
+            () = supervised!("revocations", handover::deliver_pending(&layout)), if lacks_revocations => false,
+            () = supervised!("revocations", handover::keep_copy(&layout, &cluster)), if has_real_store && !lacks_revocations => false,
             () = supervised!("server-list", surveillance::keep(&layout, &cluster)) => false,
             () = supervised!("firewall", pod_traffic::keep(&layout, &cluster, address)), if has_pods => false,
             () = supervised!("hang-reports", conditions::report_hangs(&layout, &cluster)), if has_pods => false,

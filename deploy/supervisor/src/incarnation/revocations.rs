@@ -29,13 +29,14 @@ fn proof(secret: &str) -> String {
     hex::encode(Sha256::digest(format!("a request for the revoked certificates\0{}", secret.trim())))
 }
 
-/// Returns the list of a server that runs. `backup` is unpacked, and `incarnation` is the latest one that is known.
+/// Returns the list of a server or witness that runs. `backup` has the keys, and `incarnation` is the latest one that is known.
 pub async fn revocations_of(server: Server, backup: &Layout, incarnation: u64) -> Result<Vec<Entry>> {
     let secret = keys::sealing_secret(backup)?;
     if let Ok(entries) = in_time("ask its supervisor", TIMEOUT, ask(server, &secret)).await {
         return Ok(entries);
     }
-    // The supervisor may hang, or be of an earlier release. The store is open to other machines if the cluster has several servers.
+    // The supervisor may hang, be of an earlier release, or be a witness's, which lacks the secret.
+    // The store is open to other machines if the cluster has several servers.
     let access = Access::with_authority(backup, vec![url(server.address, server.ports().store_client)], incarnation)?;
     serde_json::from_slice(&stored_list(&access).await?).map_err(|error| Error::tried(READ, error))
 }

@@ -4,6 +4,7 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use keelson_cli::{Error, Result};
 use keelson_process::identity::incarnation::URI_PREFIX;
+use keelson_process::identity::revocation;
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateSigningRequestParams, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyPair, KeyUsagePurpose, PublicKeyData, SanType,
@@ -128,6 +129,22 @@ impl Authority {
 
     /// A certificate for a key that stays where it was made. Of the request nothing counts but the key.
     pub fn sign(&self, request: &str, subject: &Subject) -> Result<String> {
+        self.sign_with_serial(request, subject, revocation::serial_number(rand::random()))
+    }
+
+    /// Signs a renewal of a certificate in DER form. It counts as issued when its predecessor was, so that a revocation covers it
+    /// even if a restored cluster learns of that only after the renewal.
+    pub fn sign_renewal(&self, request: &str, subject: &Subject, predecessor: &[u8]) -> Result<String> {
+        let parsed = x509_parser::parse_x509_certificate(predecessor).ok();
+        let serial = parsed.as_ref().map(|(_, certificate)| certificate.raw_serial());
+        let dated = serial.filter(|serial| revocation::issued_at(serial).is_some());
+        let Some((issue, _random)) = dated.and_then(<[u8]>::split_last_chunk::<8>) else {
+            return self.sign(request, subject);
+        };
+        self.sign_with_serial(request, subject, [issue, &rand::random::<[u8; 8]>()].concat())
+    }
+
+    fn sign_with_serial(&self, request: &str, subject: &Subject, serial: Vec<u8>) -> Result<String> {
         if subject.organizations.len() > 2 {
             return Err(
                 Error::new("a certificate made here names two groups at most").hint("bind further roles to the user")
@@ -135,7 +152,7 @@ impl Authority {
         }
         let failed = |error| cannot_sign(subject, error);
         let request = CertificateSigningRequestParams::from_pem(request).map_err(failed)?;
-        let signed = parameters(subject).and_then(|own| own.signed_by(&request.public_key, &self.issuer));
+        let signed = parameters(subject, serial).and_then(|own| own.signed_by(&request.public_key, &self.issuer));
         Ok(signed.map_err(failed)?.pem())
     }
 }
@@ -180,7 +197,7 @@ fn cannot_sign(subject: &Subject, error: rcgen::Error) -> Error {
     Error::tried(format!("sign a certificate for {}", subject.common_name), error)
 }
 
-fn parameters(subject: &Subject) -> Result<CertificateParams, rcgen::Error> {
+fn parameters(subject: &Subject, serial: Vec<u8>) -> Result<CertificateParams, rcgen::Error> {
     let mut parameters = CertificateParams::default();
     parameters.distinguished_name.push(DnType::CommonName, &subject.common_name);
     // The library keeps one value for each type of name, and has two ways to say "organization".
@@ -203,7 +220,7 @@ fn parameters(subject: &Subject) -> Result<CertificateParams, rcgen::Error> {
     parameters.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth, ExtendedKeyUsagePurpose::ServerAuth];
     // Strict verifiers, such as Python's, demand it.
     parameters.use_authority_key_identifier_extension = true;
-    parameters.serial_number = Some(keelson_process::identity::revocation::serial_number(rand::random()).into());
+    parameters.serial_number = Some(serial.into());
     set_validity(&mut parameters, LIFETIME_DAYS);
     Ok(parameters)
 }

@@ -67,10 +67,6 @@ pub struct Restore<'a> {
 impl Restore<'_> {
     /// Makes the member's data directory, at a revision that is higher by `bump`. Returns what `raftstore` prints.
     pub fn run(&self, bump: u64) -> Result<String> {
-        raftstore(&self.arguments(bump))
-    }
-
-    fn arguments(&self, bump: u64) -> Vec<String> {
         let mut arguments = vec![
             "snapshot".to_owned(),
             "restore".to_owned(),
@@ -83,25 +79,14 @@ impl Restore<'_> {
         if bump > 0 {
             arguments.extend([format!("--bump-revision={bump}"), "--mark-compacted".to_owned()]);
         }
-        arguments
+        raftstore(&arguments)
     }
 }
 
-/// Makes the only member of a new store, at a revision that is higher by `bump`. `put` is a key, and the file with its new value.
-pub fn restore_alone(
-    file: &Path,
-    data_dir: &Path,
-    name: &str,
-    peer_url: &str,
-    bump: u64,
-    put: Option<(&str, &Path)>,
-) -> Result<()> {
+/// Makes the only member of a new store, at a revision that is higher by `bump`.
+pub fn restore_alone(file: &Path, data_dir: &Path, name: &str, peer_url: &str, bump: u64) -> Result<()> {
     let initial_cluster = &format!("{name}={peer_url}");
     // Members that joined an earlier restore of the same file are strangers to this one.
     let initial_cluster_token = &rand::random::<u64>().to_string();
-    let mut arguments = Restore { file, data_dir, name, initial_cluster, initial_cluster_token }.arguments(bump);
-    if let Some((key, value)) = put {
-        arguments.extend(["--put".to_owned(), key.to_owned(), value.display().to_string()]);
-    }
-    raftstore(&arguments).map(drop)
+    Restore { file, data_dir, name, initial_cluster, initial_cluster_token }.run(bump).map(drop)
 }

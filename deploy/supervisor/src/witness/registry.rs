@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::cluster::{Cluster, Layout, Server, url};
 use crate::store::{is_witness, key};
 
-const KEY: &str = "/keelson/witnesses";
+pub(crate) const KEY: &str = "/keelson/witnesses";
 const MAX_WITNESSES: usize = 16;
 const ATTEMPTS: usize = 5;
 

@@ -10,10 +10,11 @@ use super::World;
 use super::machines::IMAGE;
 use crate::harness::{Machine, Result, Scenario, program};
 
-pub const SCENARIOS: [Scenario<World>; 3] = [
+pub const SCENARIOS: [Scenario<World>; 4] = [
     Scenario::apart("restores-of-hand-made-volumes", hand_made::are_copied_and_restored).slow(),
     Scenario::apart("restores-of-copies-are-stopped", stopped_copies::until_they_are_started).slow(),
     Scenario::apart("restores-keep-revocations", revocations::of_every_surviving_store).slow(),
+    Scenario::apart("restores-keep-nodes-revoked", revocations::of_nodes_and_from_witnesses).slow(),
 ];
 
 /// A directory that all machines have. It has a passphrase, and takes the backups.
