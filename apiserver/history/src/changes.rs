@@ -14,8 +14,9 @@ use super::diff::{self, Field};
 use super::files::{Action, Filter, Readable, Step, View, time_text};
 use super::names::Name;
 use super::past::{self, Coverage};
+use super::rights::Reads;
 use super::shared::QUERIES;
-use super::{History, rights};
+use super::{History, rights, stored};
 use crate::caller::{Caller, Parameters};
 use crate::storage::{Store, author::Author};
 
@@ -55,7 +56,7 @@ struct Change {
     subresource: String,
     trace: String,
     fields: Vec<Field>,
-    /// The fields are unknown, because values were forgotten or their key is lost.
+    /// The fields are unknown, because values were forgotten, their key is lost, or they are from before the caller's right.
     forgotten: bool,
 }
 
@@ -69,6 +70,12 @@ struct Query {
     /// Also what components wrote, and status.
     is_all: bool,
     shows_secrets: bool,
+}
+
+impl Query {
+    fn reads(&self) -> Reads {
+        if self.shows_secrets { Reads::Values } else { Reads::FieldNames }
+    }
 }
 
 #[keelson_process::boxed]
@@ -132,7 +139,8 @@ struct Page<'a> {
 impl Page<'_> {
     async fn of_object(&mut self, caller: &Caller) -> Result<(), StatusError> {
         let Query { name, since, limit, .. } = self.query;
-        let window = rights::Scope::of(caller, "get", name).await?.window(self.history, self.view, caller).await?;
+        let scope = rights::Scope::of(caller, "get", name).await?;
+        let window = scope.window(self.history, self.view, caller, ("get", name), self.query.reads()).await?;
         let (key, limit) = (self.history.names.key(name)?, *limit);
         let records = self.history.read(self.view, move |_, view| view.of_key(key.as_bytes(), limit + 2)).await?;
         let records = window.admit_all(records);
@@ -145,7 +153,7 @@ impl Page<'_> {
     }
 
     async fn of_all(&mut self, caller: &Caller) -> Result<(), StatusError> {
-        let mut listable = rights::Listable::of(self.history, self.view, caller);
+        let mut listable = rights::Listable::of(self.history, self.view, caller, self.query.reads());
         let Query { since, until, .. } = *self.query;
         for span in self
             .view
@@ -251,7 +259,7 @@ fn describe(
     let records: Vec<&Readable> = steps.iter().flat_map(|step| step.before.iter().chain([&step.after])).collect();
     let mut objects: Vec<Option<Box<RawValue>>> = vec![None; records.len()];
     view.each_value(&records, |index, value| {
-        objects[index] = past::json(value);
+        objects[index] = stored::json(value);
         Ok(())
     })?;
     let (mut objects, mut changes) = (objects.into_iter(), Vec::new());

@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::files::{View, Window};
 use super::names::{Name, Names, is_within};
-use super::past;
+use super::stored;
 
 type Resource = (&'static str, &'static str);
 
@@ -58,7 +58,7 @@ pub(super) fn of(view: &View, names: &Names, forgotten: &str) -> io::Result<Copi
         let candidates = view.one_of_each(|key| names.split(key).is_some_and(is_candidate))?;
         let candidates = Window::whole().admit_all(candidates);
         view.each_value(&Vec::from_iter(&candidates), |index, value| {
-            let name = past::parse(value).and_then(|object| original_of(&object, original, kind));
+            let name = stored::parse(value).and_then(|object| original_of(&object, original, kind));
             let Some(key) = name.and_then(|name| names.key(&name).ok()) else { return Ok(()) };
             if is_within(key.as_bytes(), forgotten) || copies.owned.contains(key.as_bytes()) {
                 let keys = if copy == SECRETS { &mut copies.of_secrets } else { &mut copies.owned };

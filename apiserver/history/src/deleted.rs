@@ -13,8 +13,9 @@ use serde_json::value::{RawValue, to_raw_value};
 use super::dependents::{self, Ownership};
 use super::files::{self, Moment, Readable, View, When, time_text};
 use super::names::Name;
+use super::rights::Reads;
 use super::shared::QUERIES;
-use super::{History, past, rights};
+use super::{History, past, rights, stored};
 use crate::caller::{Caller, Parameters};
 use crate::cluster::DEFINITIONS;
 use crate::request_info::RequestInfo;
@@ -66,7 +67,7 @@ async fn records(
 ) -> Result<(Arc<View>, Vec<Readable>), StatusError> {
     let (scope, key) = (rights::Scope::of(caller, "get", name).await?, history.names.key(name)?);
     let view = Arc::new(history.view(&caller.cluster).await?.of_namespace(&name.namespace));
-    let window = scope.window(history, &view, caller).await?;
+    let window = scope.window(history, &view, caller, ("get", name), Reads::Values).await?;
     let records = history.read(&view, move |_, view| view.of_key(key.as_bytes(), DEPTH)).await?;
     Ok((view, window.admit_all(records)))
 }
@@ -74,14 +75,14 @@ async fn records(
 fn object(view: &View, found: &Readable) -> io::Result<Option<Value>> {
     let mut object = None;
     view.each_value(&[found], |_, value| {
-        object = past::parse(value);
+        object = stored::parse(value);
         Ok(())
     })?;
     Ok(object)
 }
 
 fn forgotten(name: &Name) -> StatusError {
-    StatusError::gone(format!("the value of {} {:?} was forgotten, or its key is lost", name.resource, name.name))
+    StatusError::gone(format!("the value of {} {:?} {}", name.resource, name.name, past::why_unknown(name)))
 }
 
 /// `GET history/object`: the object as of one of its revisions.
@@ -221,7 +222,7 @@ async fn within_reach(
         };
         moment.state(|key| history.names.split(key).is_some_and(is_near))
     });
-    let (mut listable, mut allowed) = (rights::Listable::of(history, view, caller), Vec::new());
+    let (mut listable, mut allowed) = (rights::Listable::of(history, view, caller, Reads::Values), Vec::new());
     for (key, found) in state.await? {
         let name = history.names.of(&key).unwrap_or_default();
         if let Some(found) = listable.window(&name).await?.and_then(|window| window.admit(found)) {
@@ -255,7 +256,7 @@ fn items(
 fn encode(view: &View, batch: &[(Name, Readable)], opens_list: bool) -> io::Result<Bytes> {
     let mut contents = Vec::from_iter(batch.iter().map(|(name, _)| Content { name, object: None }));
     view.each_value(&Vec::from_iter(batch.iter().map(|(_, found)| found)), |index, value| {
-        contents[index].object = past::parse(value).map(|object| to_raw_value(&object)).transpose()?;
+        contents[index].object = stored::parse(value).map(|object| to_raw_value(&object)).transpose()?;
         Ok(())
     })?;
     let mut chunk = Vec::new();

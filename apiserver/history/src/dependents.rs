@@ -8,7 +8,7 @@ use bytes::Bytes;
 use serde::Deserialize;
 
 use super::files::{Action, Filter, Moment, Readable, Record, View, Window};
-use super::past;
+use super::stored;
 
 /// An object's place among owners and dependents. Nothing else of it is parsed.
 #[derive(Default, Deserialize)]
@@ -29,7 +29,7 @@ impl Ownership {
         struct Object {
             metadata: Ownership,
         }
-        let object = serde_json::from_slice(value).ok().or_else(|| Object::deserialize(past::parse(value)?).ok());
+        let object = serde_json::from_slice(value).ok().or_else(|| Object::deserialize(stored::parse(value)?).ok());
         object.map(|object: Object| object.metadata).unwrap_or_default()
     }
 

@@ -3,7 +3,8 @@
 //! - Each server keeps all of it in [`files`] of its own. The [`recorder`] fills them behind the watch cache, so no write waits
 //!   for it, and the store's last five minutes are its write-ahead log.
 //! - What a server has missed, it copies from the others ([`peers`]). What none has is a gap, and is reported as one.
-//! - [`changes`], [`deleted`] and [`past`] are what users ask, under the [`rights`] that they have now.
+//! - [`changes`], [`deleted`] and [`past`] are what users ask, under the [`rights`] that they have now. Earlier values of Secrets
+//!   also need the right at that time ([`tenure`]).
 
 #![forbid(unsafe_code)]
 
@@ -23,6 +24,8 @@ pub mod peers;
 mod recorder;
 mod rights;
 mod shared;
+mod stored;
+mod tenure;
 
 use apiserver_core::{cache, caller, cluster, query, reach, registry, request_info, user};
 use apiserver_storage as storage;

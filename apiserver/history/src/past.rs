@@ -4,15 +4,14 @@ use std::io;
 use std::sync::Arc;
 
 use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD};
-use keelson_objects::{meta, protobuf, status::StatusError};
+use keelson_objects::status::StatusError;
 use serde::Serialize;
 use serde_json::Value;
-use serde_json::value::{RawValue, to_raw_value};
 
 use super::files::{self, Moment, Readable, View, When, Window, time_text, timeline};
 use super::names::{Name, is_within};
 use super::shared::QUERIES;
-use super::{History, definitions, rights};
+use super::{History, definitions, rights, stored};
 use crate::cache::{self, Entry, Listing, Selection, converted};
 use crate::caller::{Caller, Parameters};
 use crate::cluster::{Cluster, DEFINITIONS};
@@ -91,18 +90,14 @@ pub(super) fn left_out(namespace: &str) -> String {
     format!("the history no longer has the namespace {namespace} of that time: it took more space than others")
 }
 
-/// A stored value, as clients would see it but for its resourceVersion.
-pub(super) fn parse(value: &[u8]) -> Option<Value> {
-    let mut object =
-        serde_json::from_slice(value).ok().or_else(|| protobuf::decode(value).ok()).filter(Value::is_object)?;
-    meta::remove_annotation(&mut object, meta::TRACEPARENT);
-    Some(object)
-}
-
-/// Returns a stored value as JSON. A store that was moved here from upstream has protobuf.
-pub(super) fn json(value: &[u8]) -> Option<Box<RawValue>> {
-    let text = serde_json::from_slice::<Box<RawValue>>(value).ok();
-    text.or_else(|| to_raw_value(&protobuf::decode(value).ok()?).ok()).filter(|text| text.get().starts_with('{'))
+/// Returns the end of a sentence about a value that the caller does not get.
+pub(super) fn why_unknown(name: &Name) -> &'static str {
+    match name.is("", "secrets") {
+        true => {
+            "was forgotten, or you cannot be shown to have had the right to read it then: ask a cluster administrator"
+        }
+        false => "was forgotten, or its key is lost",
+    }
 }
 
 /// The part of a list that a request asks for.
@@ -181,7 +176,7 @@ impl Past {
             let records = Vec::from_iter(state.into_values().filter_map(|found| Window::whole().admit(found)));
             let mut kinds = vec![Vec::new(); records.len()];
             view.each_value(&Vec::from_iter(&records), |index, value| {
-                if let Some(outline) = json(value).and_then(|json| definitions::without_schemas(&json).ok()) {
+                if let Some(outline) = stored::json(value).and_then(|json| definitions::without_schemas(&json).ok()) {
                     kinds[index].extend((history.kinds_of)(&outline).into_iter().map(Arc::new));
                 }
                 Ok(())
@@ -240,7 +235,7 @@ impl Past {
         }
         let is_partial = name.namespace.is_empty() && kind.namespaced();
         let _turn = QUERIES.take(&caller.user).await;
-        let window = scope.window(&self.history, &self.view, caller).await?;
+        let window = scope.window(&self.history, &self.view, caller, (verb, &name), rights::Reads::Values).await?;
         name.name = target.name.to_owned();
         let key = self.history.names.key(&name)?;
         let is_converted = stored.converter().is_some();
@@ -255,7 +250,7 @@ impl Past {
             forgotten.iter().filter(|key| selected.is_empty() || key.rsplit('/').next() == Some(&*selected));
         let warnings = forgotten
             .take(10)
-            .map(|key| format!("{key} is left out: its value was forgotten, or its key is lost"))
+            .map(|key| format!("{key} is left out: its value {}", why_unknown(&name)))
             .chain(self.moment.left_out().iter().filter(|_| is_partial).take(10).map(|namespace| left_out(namespace)))
             .collect();
         let listing =

@@ -9,13 +9,20 @@ use std::sync::Arc;
 
 use keelson_objects::status::{GroupResource, StatusError};
 
-use super::History;
 use super::files::{View, Window};
 use super::names::{Name, ROOT};
+use super::{History, tenure};
 use crate::caller::Caller;
 use crate::request_info::RequestInfo;
 
 const RBAC: &str = "rbac.authorization.k8s.io";
+
+/// What a query shows of Secrets.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reads {
+    Values,
+    FieldNames,
+}
 
 /// Where a caller has a right.
 #[derive(Clone, PartialEq, Eq, Hash)]
@@ -44,11 +51,14 @@ impl Scope {
         Ok(Scope::Namespace(if is_namespace { &name.name } else { &name.namespace }.clone()))
     }
 
+    /// Returns what the caller may see of the objects of `name`, for which [`Scope::of`] has checked the right to `verb`.
     pub async fn window(
         self,
         history: &Arc<History>,
         view: &Arc<View>,
         caller: &Caller,
+        (verb, name): (&str, &Name),
+        reads: Reads,
     ) -> Result<Window, StatusError> {
         let (since, scope) = match self {
             Scope::Cluster if caller.may(RequestInfo { verb: "*", ..RequestInfo::list("*", "*", "") }).await => {
@@ -60,6 +70,11 @@ impl Scope {
                 (stored.map_or(i64::MAX, |stored| stored.create_revision), namespace)
             }
         };
+        let mut values = None;
+        if reads == Reads::Values && name.is("", "secrets") {
+            let wanted = Name { namespace: scope.clone(), ..name.clone() };
+            values = Some(tenure::readable_values(history, view, caller, verb, wanted).await?);
+        }
         let user = caller.user.clone();
         let window = history.read(view, move |history, view| {
             let account = user.name.strip_prefix("system:serviceaccount:").and_then(|rest| rest.split_once(':'));
@@ -71,7 +86,9 @@ impl Scope {
                 _ => false,
             })
         });
-        window.await
+        let mut window = window.await?;
+        window.values = values;
+        Ok(window)
     }
 }
 
@@ -81,12 +98,14 @@ pub(super) struct Listable<'a> {
     view: &'a Arc<View>,
     caller: &'a Caller,
     scopes: HashMap<Name, Option<Scope>>,
-    windows: HashMap<Scope, Window>,
+    reads: Reads,
+    /// By the scope, and by whether they are for Secrets.
+    windows: HashMap<(Scope, bool), Window>,
 }
 
 impl<'a> Listable<'a> {
-    pub fn of(history: &'a Arc<History>, view: &'a Arc<View>, caller: &'a Caller) -> Listable<'a> {
-        Listable { history, view, caller, scopes: HashMap::new(), windows: HashMap::new() }
+    pub fn of(history: &'a Arc<History>, view: &'a Arc<View>, caller: &'a Caller, reads: Reads) -> Listable<'a> {
+        Listable { history, view, caller, reads, scopes: HashMap::new(), windows: HashMap::new() }
     }
 
     /// None: the caller may not list such objects.
@@ -97,10 +116,11 @@ impl<'a> Listable<'a> {
             self.scopes.insert(collection.clone(), scope);
         }
         let Some(scope) = &self.scopes[&collection] else { return Ok(None) };
-        if !self.windows.contains_key(scope) {
-            let window = scope.clone().window(self.history, self.view, self.caller).await?;
-            self.windows.insert(scope.clone(), window);
+        let key = (scope.clone(), name.is("", "secrets"));
+        if !self.windows.contains_key(&key) {
+            let window = scope.clone().window(self.history, self.view, self.caller, ("list", &collection), self.reads);
+            self.windows.insert(key.clone(), window.await?);
         }
-        Ok(self.windows.get(scope))
+        Ok(self.windows.get(&key))
     }
 }

@@ -29,7 +29,7 @@ pub(super) use cipher::Keys;
 pub(super) use segment::{Damaged, Found, NewSegment, Start};
 pub(super) use shares::{Namespaces, Usage};
 pub(super) use view::{Moment, Step, View, When};
-pub(super) use window::{Readable, Window, count_within};
+pub(super) use window::{Readable, Values, Window, count_within};
 
 pub(super) fn now() -> i64 {
     jiff::Timestamp::now().as_microsecond()

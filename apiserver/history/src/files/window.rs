@@ -1,18 +1,66 @@
 //! The part of the history that one reader may see. Values open only for records that a [`Window`] has admitted.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::io;
 use std::ops::Deref;
 
 use bytes::Bytes;
 
-use super::{Found, Step, View};
+use super::{Found, Record, Step, View};
 
 pub struct Window {
     /// The first revision.
     since: i64,
     /// The first revision that is hidden in a segment, by the segment's start time.
     ends: HashMap<i64, i64>,
+    /// If set, any other record is admitted without its value, like one that was forgotten.
+    pub values: Option<Values>,
+}
+
+/// The values that a reader may open.
+pub struct Values {
+    /// All from this revision on.
+    since: i64,
+    /// The keys and revisions of earlier ones.
+    earlier: HashSet<(Bytes, i64)>,
+}
+
+impl Values {
+    /// Returns the values that wanted keys had at any time from the revision `since` on, and those that a change which `is_own` has
+    /// written, replaced or deleted.
+    pub fn since(
+        view: &View,
+        since: i64,
+        is_key: impl Fn(&[u8]) -> bool,
+        is_own: impl Fn(&Record) -> bool,
+    ) -> io::Result<Values> {
+        let mut values = Values { since, earlier: HashSet::new() };
+        for span in &view.spans {
+            let (segment, mut latest) = (&view.segments[span.segment], HashMap::new());
+            let each = |found: Found| {
+                let (key, revision) = (&found.record.key, found.record.revision);
+                let before = if found.is_deleted() { latest.remove(key) } else { latest.insert(key.clone(), revision) };
+                if !found.is_from_snapshot() && (revision > since || is_own(&found.record)) {
+                    before.into_iter().chain([revision]).for_each(|revision| values.add(key.clone(), revision));
+                }
+            };
+            segment.scan(0..segment.blocks.len(), |record| is_key(&record.key), each)?;
+            if span.through >= since {
+                latest.into_iter().for_each(|(key, revision)| values.add(key, revision));
+            }
+        }
+        Ok(values)
+    }
+
+    pub fn add(&mut self, key: Bytes, revision: i64) {
+        if revision < self.since {
+            self.earlier.insert((key, revision));
+        }
+    }
+
+    fn contains(&self, record: &Record) -> bool {
+        record.revision >= self.since || self.earlier.contains(&(record.key.clone(), record.revision))
+    }
 }
 
 /// A record that its reader may see.
@@ -40,7 +88,7 @@ pub fn count_within<'r>(records: impl IntoIterator<Item = &'r Readable>, bytes: 
 
 impl Window {
     pub fn whole() -> Window {
-        Window { since: 0, ends: HashMap::new() }
+        Window { since: 0, ends: HashMap::new(), values: None }
     }
 
     /// From the revision `since` on, except for what happened while the reader's rights were others than a restore has made them
@@ -82,10 +130,13 @@ impl Window {
                 is_unknown = namespaces.iter().any(|namespace| segment.left_out.contains(*namespace));
             }
         }
-        Ok(Window { since, ends })
+        Ok(Window { since, ends, values: None })
     }
 
-    pub fn admit(&self, found: Found) -> Option<Readable> {
+    pub fn admit(&self, mut found: Found) -> Option<Readable> {
+        if self.values.as_ref().is_some_and(|values| !values.contains(&found.record)) {
+            found.record.length = 0;
+        }
         let end = self.ends.get(&found.segment.start.time).copied().unwrap_or(i64::MAX);
         (self.since..end).contains(&found.record.revision).then_some(Readable(found))
     }

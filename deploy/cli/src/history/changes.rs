@@ -181,7 +181,9 @@ fn draw(changes: &Changes, is_one: bool, since: Option<&str>) -> Vec<String> {
             lines.push(format!("    and {} more fields", fields.len() - shown));
         }
         if change.forgotten {
-            lines.push("    (values were forgotten)".to_owned());
+            lines.push(
+                "    (values were forgotten, or are those of a Secret from before your right to read it)".to_owned(),
+            );
         }
     }
     lines.extend(gaps.map(gap_line));

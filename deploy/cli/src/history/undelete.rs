@@ -117,7 +117,8 @@ async fn choose(
     let all = contents.into_iter().map(|it| (it, false)).chain(dependents.into_iter().map(|it| (it, true)));
     for (Content { named, object }, is_dependent) in all {
         let Some(object) = object else {
-            skip(named, "", "its value was forgotten".to_owned());
+            let or_hidden = if named.is("", "secrets") { ", or only a cluster administrator may read it" } else { "" };
+            skip(named, "", format!("its value was forgotten{or_hidden}"));
             continue;
         };
         let is_inside = of.is("", "namespaces") && named.namespace == of.name;

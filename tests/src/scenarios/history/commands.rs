@@ -6,19 +6,19 @@ use super::World;
 use crate::harness::{Kubectl, Result, eventually};
 
 /// Words are separated by blanks, and KUBECTL stands for that binary.
-fn keelson(world: &World, words: &str) -> Result<String> {
+pub(super) fn keelson(world: &World, words: &str) -> Result<String> {
     let kubectl = Kubectl::programs()[0].display().to_string();
     let words: Vec<String> = words.split(' ').map(|word| word.replace("KUBECTL", &kubectl)).collect();
     Ok(world.cluster.keelson(&words[0], &words[1..])?.stdout)
 }
 
 #[track_caller]
-fn has(text: &str, words: &[&str]) {
+pub(super) fn has(text: &str, words: &[&str]) {
     assert!(words.iter().all(|word| text.contains(word)), "not all of {words:?} in:\n{text}");
 }
 
 #[track_caller]
-fn refused(outcome: Result<String>, words: &str) {
+pub(super) fn refused(outcome: Result<String>, words: &str) {
     has(
         &outcome.map_or_else(|error| error.to_string(), |printed| format!("it succeeded: {}", printed.len())),
         &[words],

@@ -2,16 +2,18 @@
 
 mod commands;
 mod floods;
+mod newcomers;
 mod reality;
 mod restores;
 
 use super::World;
 use crate::harness::Scenario;
 
-pub const SCENARIOS: [Scenario<World>; 3] = [
+pub const SCENARIOS: [Scenario<World>; 4] = [
     Scenario::beside("history-of-objects", commands::of_objects),
     Scenario::beside("history-of-a-namespace", commands::of_a_namespace),
     Scenario::beside("history-of-custom-resources", commands::of_custom_resources),
+    Scenario::beside("history-of-secrets", newcomers::read_no_earlier_secret),
 ];
 
 pub const APART: [Scenario<World>; 2] = [
