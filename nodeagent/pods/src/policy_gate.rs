@@ -1,9 +1,7 @@
 //! A pod's containers start when the rules of the NetworkPolicies that select it are in force: the node's proxy says so.
 //!
 //! It is asked on a socket that is there while the cluster has policies, so without any a pod costs one look for a file.
-//! While the proxy is away though there are policies, a pod waits a little and starts all the same: what the kernel holds
-//! of the pods before it stays in force, and a node whose proxy is broken goes on running pods. Upstream's network plugins
-//! whose rules are written by an agent of their own do the same.
+//! While the proxy is away though there are policies, no container starts. What the kernel holds of running pods stays in force.
 
 use std::io;
 use std::net::IpAddr;
@@ -15,7 +13,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 use tokio::time::{sleep, timeout};
 
-/// Longer than the proxy takes to start anew.
+/// How long one attempt to start a container waits. It is longer than the proxy takes to start anew.
 const TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY: Duration = Duration::from_millis(50);
 
@@ -28,17 +26,6 @@ impl PolicyGate {
     /// The proxy's directory lies in the agent's.
     pub fn new(runtime_dir: &Path) -> PolicyGate {
         PolicyGate { socket: runtime_dir.join("proxy/policies.sock"), timeout: TIMEOUT }
-    }
-
-    /// Returns when the pod's rules are in force, or when that takes too long.
-    pub async fn wait(&self, pod: &PodIdentity, addresses: &[IpAddr]) {
-        if !self.confirms(pod, addresses).await {
-            tracing::warn!(
-                pod = pod.name,
-                namespace = pod.namespace,
-                "the node's proxy does not say that the pod's network policies are in force; it starts without"
-            );
-        }
     }
 
     /// Returns true if the proxy says in time that the pod's rules are in force.
@@ -95,21 +82,22 @@ mod tests {
             request
         };
         let (pod, addresses) = (pod(), [IpAddr::from([10, 0, 0, 1])]);
-        let ((), request) = tokio::join!(gate.wait(&pod, &addresses), proxy);
+        let (is_confirmed, request) = tokio::join!(gate.confirms(&pod, &addresses), proxy);
+        assert!(is_confirmed);
         assert_eq!(request, "x/a uid 10.0.0.1\n");
     }
 
     #[tokio::test]
-    async fn no_pod_waits_for_ever() {
+    async fn a_proxy_that_is_away_confirms_nothing() {
         let directory = tempfile::tempdir().expect("a directory");
         let mut gate = PolicyGate::new(directory.path());
         gate.timeout = Duration::MAX;
-        gate.wait(&pod(), &[]).await;
+        assert!(gate.confirms(&pod(), &[]).await);
 
         // Without policies it did not wait. Now there is a socket, but nobody listens to it any more.
         std::fs::create_dir(directory.path().join("proxy")).expect("a directory");
         drop(UnixListener::bind(&gate.socket).expect("a socket"));
         gate.timeout = RETRY;
-        gate.wait(&pod(), &[]).await;
+        assert!(!gate.confirms(&pod(), &[]).await);
     }
 }

@@ -43,12 +43,26 @@ async fn replaced(layout: &Layout, spec: &ProcessSpec) {
     }
 }
 
+/// An agent that finds no socket of the proxy takes the cluster to have no NetworkPolicies. After a boot, an empty file therefore stands
+/// in for the socket until the proxy has started.
+fn close_policy_gate(layout: &Layout, node: &str) -> Result<()> {
+    let directory = layout.node_runtime(node).join("proxy");
+    if directory.exists() {
+        return Ok(());
+    }
+    files::directory(&directory, 0o755)?;
+    files::write_volatile(&directory.join("policies.sock"), b"", 0o600)
+}
+
 /// An agent finds the images of the directory there, or it would ask a registry for them.
 async fn start(layout: &Layout, spec: &ProcessSpec, restarts: u32, sockets: Option<&SocketStore>) -> Result<Child> {
     if spec.is("containerd") || spec.is("nodeagent") {
         let (layout, node) = (layout.clone(), spec.owner().to_owned());
         let repaired = keelson_process::spawn_blocking(move || runtime::repair(&layout, &node)).await;
         repaired.map_err(|error| Error::tried("check containerd's databases", error))??;
+    }
+    if spec.is("nodeagent") || spec.is("nodeproxy") {
+        close_policy_gate(layout, spec.owner())?;
     }
     if spec.is("nodeagent") {
         let (layout, node) = (layout.clone(), spec.owner().to_owned());

@@ -57,12 +57,26 @@ impl Job {
         }
         self.check_mounts_respond(&container).await?;
         self.context.lease_gate.pass(&self.pod).await.map_err(|error| Failure::because("WaitingForLease", error))?;
-        // Offline, a proxy that lacks its policies would leave the pod open for as long as the site is cut off.
-        let needs_policies = self.context.client.is_offline() && !sandbox.host_network && !spec::is_static(&self.pod);
-        if needs_policies && !self.context.policy_gate.confirms(&sandbox.pod, &sandbox.ips).await {
-            return Err(Failure::new("the pod's NetworkPolicies are not in force; see `keelson logs nodeproxy`"));
-        }
+        self.wait_for_policies(sandbox, attempt).await?;
         throttled(&self.context.starts, self.create_and_start(&container, sandbox, attempt, image_id)).await
+    }
+
+    /// Fails, with an event, unless the node's proxy confirms that the pod's NetworkPolicies are in force.
+    ///
+    /// A static pod must run without an API server, and so without a proxy that knows any policy. Its first containers only give the
+    /// proxy some time.
+    async fn wait_for_policies(&self, sandbox: &Sandbox, attempt: u32) -> Result<(), Failure> {
+        let is_static = spec::is_static(&self.pod);
+        if sandbox.host_network || (is_static && attempt > 0) {
+            return Ok(());
+        }
+        if self.context.policy_gate.confirms(&sandbox.pod, &sandbox.ips).await || is_static {
+            return Ok(());
+        }
+        const REASON: &str = "WaitingForNetworkPolicy";
+        let message = "the pod's NetworkPolicies are not in force; see `keelson logs nodeproxy`";
+        self.events.pod_warning(REASON, message);
+        Err(Failure::because(REASON, message))
     }
 
     /// Creates the container in the runtime and starts it, with Created, Started or Failed events.

@@ -18,8 +18,7 @@ use crate::message::{Done, Failure};
 use crate::{cgroups, dns, host_ports, security};
 
 impl Job {
-    /// Stops any previous sandbox, allocates the pod's devices, creates a new sandbox, and waits for its NetworkPolicies to
-    /// take effect.
+    /// Stops any previous sandbox, allocates the pod's devices, and creates a new sandbox.
     pub(super) async fn create_sandbox(&self, attempt: u32) -> Result<Done, Failure> {
         if spec::spec(&self.pod).host_users == Some(false) && !kernel::has_user_namespaces() {
             // Without a user namespace, root in this pod would be root on the node.
@@ -57,9 +56,6 @@ impl Job {
         };
         let made = throttled(&self.context.starts, self.context.runtime.create_sandbox_with(&spec, details)).await;
         let sandbox = made.map_err(|error| self.report_sandbox_failure(error))?;
-        if !spec.host_network {
-            self.context.policy_gate.wait(&spec.pod, &sandbox.ips).await;
-        }
         Ok(Done::Sandbox(sandbox))
     }
 

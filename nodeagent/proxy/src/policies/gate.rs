@@ -45,7 +45,7 @@ pub struct Gate {
     listener: Option<JoinHandle<()>>,
 }
 
-/// The socket stays: pods that start meanwhile wait a little for the next process.
+/// The socket stays: pods that start meanwhile wait for the next process.
 impl Drop for Gate {
     fn drop(&mut self) {
         self.shut();
