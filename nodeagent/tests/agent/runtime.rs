@@ -162,18 +162,20 @@ async fn containers_end_in_all_ways() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_writable_mount_keeps_the_restrictions_of_its_source() {
+async fn a_mount_keeps_the_restrictions_of_its_source() {
     let (node, runtime, sandbox) = node_with_pod("restricted").await;
-    let mut spec = container_spec("look", "grep -E ' /(data|dev/shm) ' /proc/mounts");
+    let mut spec = container_spec("look", "grep -E ' /(data|read-only|dev/shm) ' /proc/mounts");
     let source = node.path("volume");
     fs::create_dir(&source).expect("a directory");
     let flags = MsFlags::MS_RDONLY | MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC;
     mount(Some(&source), &source, None::<&str>, MsFlags::MS_BIND, None::<&str>).expect("mounted");
     mount(None::<&str>, &source, None::<&str>, MsFlags::MS_BIND | MsFlags::MS_REMOUNT | flags, None::<&str>)
         .expect("restricted");
-    spec.mounts = vec![Mount { source, destination: "/data".into(), ..Mount::default() }];
+    let writable = Mount { source, destination: "/data".into(), ..Mount::default() };
+    spec.mounts = vec![Mount { destination: "/read-only".into(), read_only: true, ..writable.clone() }, writable];
     let text = log_text(&exited(&runtime, &run(&runtime, &sandbox, &spec).await.id).await);
-    assert!(text.contains(" ro,nosuid,nodev,noexec") && text.contains("/shm tmpfs rw,nosuid,nodev,noexec"), "{text}");
+    assert_eq!(text.matches(" ro,nosuid,nodev,noexec").count(), 2, "{text}");
+    assert!(text.contains("/shm tmpfs rw,nosuid,nodev,noexec"), "{text}");
     runtime.remove_sandbox(&sandbox.id).await.expect("remove");
 }
 

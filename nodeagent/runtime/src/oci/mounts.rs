@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::sync::LazyLock;
 
+use nix::sys::statvfs::{FsFlags, statvfs};
 use oci_spec::runtime::{Mount, MountBuilder};
 
 use super::{ContainerInput, invalid};
@@ -63,7 +64,7 @@ fn mount(
 }
 
 /// Builds a bind mount. `read_only` is `ro` or `rro`. A writable mount does not say `rw`: since 1.2, runc takes that as a request
-/// to clear the source's `ro`, `nosuid`, `nodev` and `noexec`.
+/// to clear the source's [`restrictions`].
 fn bind(
     destination: impl AsRef<Path>,
     source: impl AsRef<Path>,
@@ -71,6 +72,20 @@ fn bind(
     read_only: Option<&str>,
 ) -> Result<Mount, Error> {
     mount(destination, "bind", source, &Vec::from_iter(["rbind", propagation].into_iter().chain(read_only)))
+}
+
+/// Returns the options that restrict the mount on which `source` lies. A runtime remounts a bind mount that names any option, and
+/// crun remounts every one. That clears each restriction that is not named.
+fn restrictions(source: &Path) -> Vec<&'static str> {
+    const OPTIONS: [(FsFlags, &str); 4] = [
+        (FsFlags::ST_RDONLY, "ro"),
+        (FsFlags::ST_NOSUID, "nosuid"),
+        (FsFlags::ST_NODEV, "nodev"),
+        (FsFlags::ST_NOEXEC, "noexec"),
+    ];
+    // The runtime reports a source that is missing.
+    let flags = statvfs(source).map_or(FsFlags::empty(), |usage| usage.flags());
+    OPTIONS.into_iter().filter(|(flag, _)| flags.contains(*flag)).map(|(_, option)| option).collect()
 }
 
 /// Returns the pause container's mounts: only `/proc` and `/dev`, which runc needs.
@@ -135,7 +150,9 @@ pub fn container(input: &ContainerInput<'_>) -> Result<Vec<Mount>, Error> {
             (true, false) => Some("ro"),
             (false, _) => None,
         };
-        mounts.push(bind(&one.destination, &one.source, propagation, access)?);
+        let mut options = vec!["rbind", propagation];
+        options.extend(restrictions(&one.source).into_iter().filter(|option| Some(*option) != access).chain(access));
+        mounts.push(mount(&one.destination, "bind", &one.source, &options)?);
     }
     Ok(mounts)
 }
