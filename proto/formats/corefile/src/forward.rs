@@ -17,6 +17,7 @@ const TUNING: [&str; 6] = ["expire", "health_check", "max_concurrent", "max_fail
 #[derive(Debug)]
 #[doc(hidden)]
 pub struct Upstreams {
+    /// If there is none, every query fails.
     pub addresses: Box<[SocketAddr]>,
     /// The index of the server that responded last, so that a dead one is not waited for each time.
     pub good: AtomicUsize,
@@ -62,15 +63,19 @@ impl Forward {
         if targets == ["/etc/resolv.conf"] {
             return Ok(Some(Forward { zones, except, servers: None }));
         }
-        let mut addresses = Vec::new();
+        let (mut addresses, mut has_unusable) = (Vec::new(), false);
         for target in targets {
             match server(target) {
                 Ok(server) if own.contains(&server.ip()) || (server.ip().is_loopback() && server.port() == PORT) => {}
                 Ok(server) => addresses.push(server),
-                Err(reason) => problems.mistake(directive.line, &reason),
+                Err(reason) => {
+                    has_unusable = true;
+                    problems.mistake(directive.line, &reason);
+                }
             }
         }
-        if addresses.is_empty() {
+        // A zone without a usable server fails, because its names are not meant for the default servers.
+        if addresses.is_empty() && !has_unusable {
             return Ok(None);
         }
         let servers = Upstreams { addresses: addresses.into(), good: AtomicUsize::new(0), is_tcp_only };

@@ -108,8 +108,6 @@ fn a_mistake_names_its_line_and_the_other_lines_hold() {
         ("hosts { 192.0.2.1 *.test }", "wildcards"),
         ("hosts /etc/shadow test", "not read"),
         ("forward 192.0.2.1 192.0.2.2", "expected a zone"),
-        ("forward . tls://192.0.2.1", "plain DNS"),
-        ("forward . 0.0.0.0", "not the IP address"),
         ("c.test { forward . 192.0.2.1 }", "*.server"),
         ("}", "closes no block"),
     ] {
@@ -117,6 +115,20 @@ fn a_mistake_names_its_line_and_the_other_lines_hold() {
         let [mistake] = &mistakes[..] else { panic!("{line}: {mistakes:?}") };
         assert!(mistake.starts_with(&format!("x.override, line 2: `{line}`")) && mistake.contains(reason), "{mistake}");
         assert_eq!([route(&rules, "a.test"), route(&rules, "c.test")], ["b.test. Default", "Default"], "{line}");
+    }
+}
+
+#[test]
+fn a_zone_without_a_usable_server_is_not_sent_to_the_default_ones() {
+    for (servers, reason, used) in [
+        ("tls://192.0.2.1", "plain DNS", "[]"),
+        ("0.0.0.0", "not the IP address", "[]"),
+        ("dns.corp.test 10.96.0.10", "not the IP address", "[]"),
+        ("tls://192.0.2.1 192.0.2.2", "plain DNS", "[192.0.2.2:53]"),
+    ] {
+        let (rules, mistakes) = read(&[("x.override", &format!("forward corp.test {servers}"))]);
+        assert!(matches!(&mistakes[..], [only] if only.contains(reason)), "{servers}: {mistakes:?}");
+        assert_eq!([route(&rules, "a.corp.test"), route(&rules, "c.test")], [used, "Default"], "{servers}");
     }
 }
 

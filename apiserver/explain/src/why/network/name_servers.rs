@@ -20,6 +20,9 @@ impl Rule {
         let Some(rules) = inquiry.sources.dns_rules() else { return Rule::Hidden };
         let route = rules.route(&format!("{}.", name.trim_end_matches('.').to_ascii_lowercase()), None);
         match (route.source, route.rewritten) {
+            (Source::Servers(servers), _) if servers.addresses.is_empty() => {
+                Rule::Forward(["a server that cannot be used"].iter().collect())
+            }
             (Source::Servers(servers), _) => Rule::Forward(servers.addresses.iter().collect()),
             (Source::Missing, _) => Rule::Missing,
             (Source::Default, Some(other)) => Rule::Rewrite(other.trim_end_matches('.').to_owned()),
