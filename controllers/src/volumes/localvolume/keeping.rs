@@ -13,17 +13,17 @@ use crate::objects::meta;
 /// The time after the controller's start in which no period ends, unless the period itself is shorter. A machine may boot with a
 /// wrong clock, and a restored backup may show a volume as released long ago whose claim has been undeleted since.
 const AFTER_START: Duration = Duration::from_secs(3600);
+/// The period of a StorageClass that names none.
+const DEFAULT_PERIOD: Duration = Duration::from_secs(24 * 3600);
 
 /// Returns for how long a new volume is kept after its claim. A generic ephemeral volume is not kept, since it is meant to go with
-/// its pod. A volume without a period is deleted with its claim, and its node retires the data.
-pub fn period(claim: &PersistentVolumeClaim, class: &StorageClass) -> Option<Duration> {
+/// its pod.
+pub fn period(claim: &PersistentVolumeClaim, class: &StorageClass) -> Duration {
     let is_ephemeral =
         claim.metadata.owner_references.iter().flatten().any(|it| it.kind == "Pod" && it.controller == Some(true));
     let of_claim = if is_ephemeral { Some(Duration::ZERO) } else { kept::period_in(&claim.metadata.annotations) };
-    match kept::period_in(&class.metadata.annotations) {
-        Some(of_class) => Some(of_class.min(of_claim.unwrap_or(of_class))),
-        None => of_claim.filter(Duration::is_zero),
-    }
+    let of_class = kept::period_in(&class.metadata.annotations).unwrap_or(DEFAULT_PERIOD);
+    of_class.min(of_claim.unwrap_or(of_class))
 }
 
 /// Returns how much longer a released volume stays. `uptime` is that of the controller.
@@ -60,17 +60,19 @@ mod tests {
         let keeping = |period: &str| json!({"annotations": {KEEP_DELETED: period}});
         let of_pod = json!({"ownerReferences": [{"apiVersion": "v1", "kind": "Pod", "name": "p", "uid": "1", "controller": true}]});
         for (class, claim, hours) in [
-            (json!({}), keeping("1h"), None),
-            (keeping("2h"), json!({}), Some(2)),
-            (keeping("2h"), keeping("0"), Some(0)),
-            (keeping("2h"), keeping("9h"), Some(2)),
-            (keeping("a week"), json!({}), Some(24)),
-            (keeping("2h"), of_pod.clone(), Some(0)),
-            (json!({}), of_pod, Some(0)),
+            (json!({}), json!({}), 24),
+            (json!({}), keeping("1h"), 1),
+            (keeping("0"), json!({}), 0),
+            (keeping("2h"), json!({}), 2),
+            (keeping("2h"), keeping("0"), 0),
+            (keeping("2h"), keeping("9h"), 2),
+            (keeping("a week"), json!({}), 24),
+            (keeping("2h"), of_pod.clone(), 0),
+            (json!({}), of_pod, 0),
         ] {
             let given =
                 period(&object(json!({"metadata": claim})), &object(json!({"metadata": class, "provisioner": "a"})));
-            assert_eq!(given, hours.map(|hours| HOUR * hours), "{class} {claim}");
+            assert_eq!(given, HOUR * hours, "{class} {claim}");
         }
     }
 

@@ -152,11 +152,10 @@ impl Provisioner {
                 return Ok(());
             }
         };
-        if let Some(period) = keeping::period(claim, class) {
-            let owner = kept::owner(meta::uid(&self.namespace_of(claim).await?.metadata));
-            let annotations = volume.metadata.annotations.get_or_insert_default();
-            annotations.extend([(KEEP_DELETED.to_owned(), durations::text(period)), (OWNER.to_owned(), owner)]);
-        }
+        let period = keeping::period(claim, class);
+        let owner = kept::owner(meta::uid(&self.namespace_of(claim).await?.metadata));
+        let annotations = volume.metadata.annotations.get_or_insert_default();
+        annotations.extend([(KEEP_DELETED.to_owned(), durations::text(period)), (OWNER.to_owned(), owner)]);
         match self.client.all::<PersistentVolume>().create(&volume).await {
             Err(error) if error.is_already_exists() => Ok(()),
             Err(error) => Err(error.into()),
