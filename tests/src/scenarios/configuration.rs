@@ -169,12 +169,19 @@ fn manifests(world: &World) -> Result<()> {
         }
     })?;
     assert_eq!(kubectl.get("configmap earlier")?["data"], json!({ "a": "c" }));
-    fs::write(directory.join("a.yaml"), map("earlier") + &map("new"))?;
+    let namespace = "{apiVersion: v1, kind: Namespace, metadata: {name: of-a-manifest}}\n";
+    fs::write(directory.join("a.yaml"), namespace.to_owned() + &map("earlier") + &map("new"))?;
     kubectl.run("wait configmap/earlier --for=jsonpath={.data.a}=b --timeout=60s")?;
     kubectl.run("delete node other")?;
 
     ["a.yaml", "b.yaml"].iter().try_for_each(|file| fs::remove_file(directory.join(file)))?;
     kubectl.run("wait configmap/new --for=delete --timeout=60s")?;
     assert_eq!(kubectl.get("configmap earlier")?["data"], json!({ "a": "b" }), "what was there before stays");
+    let state = world.cluster.root().join("var/lib/keelson/manifests.json");
+    eventually("the namespace is no manifest's any more", || match fs::read_to_string(&state)? {
+        text if text.contains("of-a-manifest") => Err(text.into()),
+        _ => Ok(()),
+    })?;
+    assert_eq!(kubectl.run("get namespace of-a-manifest --output=jsonpath={.status.phase}")?, "Active");
     Ok(())
 }

@@ -1,7 +1,8 @@
 //! Keeps the objects of the manifests directory applied, by server-side apply, and deletes them when their manifests go.
 //!
 //! Deleting is cautious. Nothing is deleted while any manifest has an error, nor an object that existed before its manifest, nor
-//! one that another server's directory still has.
+//! one that another server's directory still has. An object that takes others or data along is deleted only for a shared manifest,
+//! whose removal needs `--prune`: a file of the server's own directory may just have been renamed.
 //!
 //! Where the manifests of two servers disagree, the file that was written last wins, and the other server reports it. So a change
 //! can be made on one server after the other.
@@ -29,6 +30,9 @@ const RESYNC: Duration = Duration::from_secs(60);
 const MANAGER: &str = "keelson-manifests-";
 /// On an object that a manifest has created.
 const CREATED: &str = "keelson.dev/created-by-manifest";
+/// The kinds whose deletion destroys data, or objects that no manifest has.
+const CONTAINERS: [&str; 5] =
+    ["CustomResourceDefinition", "Namespace", "PersistentVolume", "PersistentVolumeClaim", "VolumeSnapshot"];
 
 #[derive(Default, Serialize, Deserialize)]
 struct State {
@@ -38,6 +42,9 @@ struct State {
     /// By URL path, the stamp that the object's file had when it was last applied.
     #[serde(default)]
     applied: BTreeMap<String, Option<String>>,
+    /// URL paths of the objects whose last manifest was one of the shared settings.
+    #[serde(default)]
+    shared: BTreeSet<String>,
 }
 
 impl State {
@@ -129,6 +136,13 @@ async fn sync(layout: &Layout) -> Result<bool> {
     let gone: Vec<String> =
         state.objects.iter().filter(|old| !wanted.iter().any(|(_, path, _)| path == *old)).cloned().collect();
     state.objects.extend(wanted.iter().map(|(_, path, _)| path.clone()));
+    for (origin, path, _) in &wanted {
+        if Path::new(origin).starts_with(layout.shared_settings()) {
+            state.shared.insert(path.clone());
+        } else {
+            state.shared.remove(path);
+        }
+    }
     state.save(layout)?;
     let mut uids = Vec::new();
     for (origin, path, object) in wanted {
@@ -145,7 +159,7 @@ async fn sync(layout: &Layout) -> Result<bool> {
         errors.push("removed objects stay until the rollout of the shared settings has ended".to_owned());
     }
     for path in if errors.is_empty() { gone } else { Vec::new() } {
-        match prune(&rest, &path, &uids).await {
+        match prune(&rest, &path, &uids, state.shared.contains(&path)).await {
             Ok(()) => drop(state.objects.remove(&path)),
             Err(error) => errors.push(format!("a removed manifest: {error}")),
         }
@@ -156,6 +170,7 @@ async fn sync(layout: &Layout) -> Result<bool> {
         .for_each(|error| tracing::warn!(error, "a manifest is not applied"));
     state.errors = errors;
     state.applied.retain(|path, _| state.objects.contains(path));
+    state.shared.retain(|path| state.objects.contains(path));
     state.save(layout).map(|()| state.errors.is_empty())
 }
 
@@ -209,7 +224,7 @@ fn fields_by_server(causes: &[Value]) -> BTreeMap<&str, Vec<&str>> {
 }
 
 /// `applied` has the UIDs of what the manifests have now: one object has a path for each version of its API.
-async fn prune(rest: &Rest, path: &str, applied: &[Value]) -> Result<()> {
+async fn prune(rest: &Rest, path: &str, applied: &[Value], was_shared: bool) -> Result<()> {
     let Some(live) = rest.get(path).await? else { return Ok(()) };
     let metadata = &live["metadata"];
     if !was_created(&live) || applied.contains(&metadata["uid"]) {
@@ -223,6 +238,10 @@ async fn prune(rest: &Rest, path: &str, applied: &[Value]) -> Result<()> {
         let metadata = json!({ "name": metadata["name"], "resourceVersion": metadata["resourceVersion"] });
         let nothing = json!({ "apiVersion": live["apiVersion"], "kind": live["kind"], "metadata": metadata });
         return rest.apply(path, &nothing).await.map(drop);
+    }
+    if !was_shared && CONTAINERS.iter().any(|kind| live["kind"] == *kind) {
+        tracing::info!(path, "keeping an object whose manifest is gone; delete it with kubectl");
+        return Ok(());
     }
     tracing::info!(path, "deleting an object whose manifest is gone");
     rest.delete(path, &metadata["uid"]).await
