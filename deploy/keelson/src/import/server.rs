@@ -177,7 +177,7 @@ fn summary(old: Option<&Old>, node: &str, objects: &[Object]) -> Vec<String> {
 async fn say_what_follows(layout: &Layout) -> Result<()> {
     let all = api::nodes(&api::client(layout)?).await?;
     if all.iter().any(|node| nodes::is_waiting(&serde_json::json!(node))) {
-        let (address, token, _) = token::issue(layout, Role::Worker, SignedDuration::from_hours(24)).await?;
+        let (address, token, _) = token::issue(layout, Role::Worker, SignedDuration::from_hours(24), None).await?;
         say!(
             "Type on each other machine, with Keelson installed. For a server, use the token of `keelson token create --role server`.\n"
         );

@@ -26,9 +26,12 @@ pub enum TokenAction {
         /// What the machine becomes: a worker runs pods, a server also has a part in running the cluster, a witness only votes in the store
         #[arg(long, value_enum, default_value_t = Role::Worker)]
         role: Role,
-        /// How long it is valid, such as 30m or 24h
-        #[arg(long, default_value = "24h", value_parser = time_to_live)]
-        ttl: SignedDuration,
+        /// How long it is valid, such as 30m or 24h [default: 24h for workers, else 1h]
+        #[arg(long, value_parser = time_to_live)]
+        ttl: Option<SignedDuration>,
+        /// How many machines may join with it [default: any number of workers, or one server or witness]
+        #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=1000))]
+        machines: Option<u32>,
     },
     /// Show the tokens that are valid
     List,
@@ -54,7 +57,12 @@ pub async fn act(layout: &Layout, action: TokenAction) -> Result<()> {
     trial::refuse(&cluster)?;
     superseded::refuse(layout, &cluster)?;
     match action {
-        TokenAction::Create { role, ttl } => create(layout, &cluster, role, ttl).await,
+        TokenAction::Create { role, ttl, machines } => {
+            // Any other role gets at the store, or at the CA's key.
+            let (hours, max_machines) = if role == Role::Worker { (24, None) } else { (1, Some(1)) };
+            let ttl = ttl.unwrap_or(SignedDuration::from_hours(hours));
+            create(layout, &cluster, role, ttl, machines.or(max_machines)).await
+        }
         TokenAction::List => {
             let mut lines = vec![format!("{:<10} {:<8} EXPIRES", "TOKEN", "ROLE")];
             lines.extend(kept(layout).iter().map(|(id, kept)| {
@@ -75,7 +83,12 @@ pub async fn act(layout: &Layout, action: TokenAction) -> Result<()> {
 }
 
 /// Makes a token, and opens the port. Returns that port's address, the token and its end.
-pub async fn issue(layout: &Layout, role: Role, ttl: SignedDuration) -> Result<(SocketAddr, Token, Timestamp)> {
+pub async fn issue(
+    layout: &Layout,
+    role: Role,
+    ttl: SignedDuration,
+    max_machines: Option<u32>,
+) -> Result<(SocketAddr, Token, Timestamp)> {
     let _alone = files::lock(&layout.configuration())?;
     let mut cluster = Cluster::load(layout)?.ok_or_else(|| Error::new("the cluster was removed just now"))?;
     if cluster.network == Network::Namespaces {
@@ -97,10 +110,8 @@ pub async fn issue(layout: &Layout, role: Role, ttl: SignedDuration) -> Result<(
     let random = |bytes: usize| hex::encode((0..bytes).map(|_| rand::random::<u8>()).collect::<Vec<_>>());
     let token = Token { id: random(ID), secret: random(SECRET), authority: fingerprint(&authority) };
     let end = Timestamp::now() + ttl;
-    let kept = Kept { secret_hash: role.hash(&token.secret), expires: end.as_second(), role };
-    let text = serde_json::to_vec(&kept).expect("a token is always JSON");
-    files::directory(&directory(layout), 0o700)?;
-    files::write(&directory(layout).join(&token.id), &text, 0o600)?;
+    let (secret_hash, expires) = (role.hash(&token.secret), end.as_second());
+    Kept { secret_hash, expires, role, max_machines, machines: Vec::new() }.save(layout, &token.id)?;
     // It opens the port for as long as there are tokens.
     supervisor::start(layout)?;
     let address = SocketAddr::new(plan::api_address(&cluster, &machine::facts()), cluster.ports().join);
@@ -117,8 +128,14 @@ pub async fn issue(layout: &Layout, role: Role, ttl: SignedDuration) -> Result<(
     Ok((address, token, end))
 }
 
-async fn create(layout: &Layout, cluster: &Cluster, role: Role, ttl: SignedDuration) -> Result<()> {
-    let (address, token, end) = issue(layout, role, ttl).await?;
+async fn create(
+    layout: &Layout,
+    cluster: &Cluster,
+    role: Role,
+    ttl: SignedDuration,
+    max_machines: Option<u32>,
+) -> Result<()> {
+    let (address, token, end) = issue(layout, role, ttl, max_machines).await?;
     if role == Role::Witness
         && keys::load(layout)?.encryption.keys().0.is_none()
         && keys::users_configuration(cluster).is_none()
@@ -130,14 +147,13 @@ async fn create(layout: &Layout, cluster: &Cluster, role: Role, ttl: SignedDurat
     let flag = if role == Role::Witness { " --witness" } else { "" };
     let secrecy = match role {
         Role::Worker => "",
-        Role::Witness => " Whoever has it can read and change the store: keep it secret, and revoke it afterwards.",
-        Role::Server => {
-            " Whoever has it can take over the cluster: keep it secret, and revoke it when all have joined."
-        }
+        Role::Witness => " Whoever has it can read and change the store: keep it secret.",
+        Role::Server => " Whoever has it can take over the cluster: keep it secret.",
     };
+    let limit = max_machines.map(|count| format!(", for {count} machine(s)")).unwrap_or_default();
     output::show(&format!(
         "On the machine that shall join as a {role}, with Keelson installed:\n\n    \
-         sudo keelson join {address} --token {token}{flag}\n\nThe token is valid until {end:.0}.{secrecy}\n"
+         sudo keelson join {address} --token {token}{flag}\n\nThe token is valid until {end:.0}{limit}.{secrecy}\n"
     ))
 }
 

@@ -30,6 +30,7 @@ use crate::{api, incarnation, keys, plan};
 /// Machines that are spoken with at once.
 const AT_ONCE: usize = 8;
 const AFTER_ERROR: Duration = Duration::from_secs(1);
+const INVALID_TOKEN: &str = "the token is wrong, was revoked, has expired, or was used by another machine";
 /// Clocks that differ by more make certificates and tokens end at odd times.
 const CLOCKS: u64 = 300;
 
@@ -84,10 +85,16 @@ async fn converse(stream: TcpStream, (layout, cluster, facts): &(Layout, Cluster
     let acceptor = TlsAcceptor::from(Arc::new(pinned::server(layout).map_err(std::io::Error::other)?));
     let mut stream = acceptor.accept(stream).await?;
     let request: Request = receive(&mut stream).await?;
+    let admit = |grant| {
+        let welcome = welcome(layout, cluster, facts, &request, grant)?;
+        // Another machine may have used the token while this one was checked.
+        let is_admitted = token::spend(layout, &request.id, &request.secret, peer)?;
+        if is_admitted { Ok(welcome) } else { Err(Error::new(INVALID_TOKEN)) }
+    };
     let response = match check(layout, cluster, &request, peer).await {
-        _ if is_of_another_cluster(layout, &request) => Reply::OtherCluster,
+        _ if is_of_another_cluster(layout, &request, peer) => Reply::OtherCluster,
         Err((why, what_to_do)) => Reply::Refused { why, what_to_do },
-        Ok(grant) => match welcome(layout, cluster, facts, &request, grant) {
+        Ok(grant) => match admit(grant) {
             Ok(welcome) => Reply::Welcome(Box::new(welcome)),
             Err(error) => Reply::Refused { why: error.to_string(), what_to_do: "try again".to_owned() },
         },
@@ -105,9 +112,9 @@ async fn converse(stream: TcpStream, (layout, cluster, facts): &(Layout, Cluster
     tokio::io::AsyncWriteExt::shutdown(&mut stream).await
 }
 
-fn is_of_another_cluster(layout: &Layout, request: &Request) -> bool {
+fn is_of_another_cluster(layout: &Layout, request: &Request, peer: IpAddr) -> bool {
     let named = request.returning.as_ref().and_then(|returning| returning.cluster_id.as_ref());
-    token::role(layout, &request.id, &request.secret).is_some()
+    token::find(layout, &request.id, &request.secret, peer).is_some()
         && named.is_some_and(|named| incarnation::cluster_id(layout).is_ok_and(|own| own != *named))
 }
 
@@ -115,9 +122,9 @@ fn is_of_another_cluster(layout: &Layout, request: &Request) -> bool {
 async fn check(layout: &Layout, cluster: &Cluster, request: &Request, peer: IpAddr) -> Result<Grant, Rejection> {
     let refuse = |why: String, what_to_do: &str| Err((why, what_to_do.to_owned()));
     // Before anything else: who has no token learns nothing of the cluster.
-    let Some(role) = token::role(layout, &request.id, &request.secret) else {
+    let Some(token::Kept { role, .. }) = token::find(layout, &request.id, &request.secret, peer) else {
         return refuse(
-            "the token is wrong, was revoked, or has expired".to_owned(),
+            INVALID_TOKEN.to_owned(),
             "make a new one on a server of the cluster: sudo keelson token create",
         );
     };

@@ -1,10 +1,12 @@
 //! Tokens: made by an administrator, kept as a hash, good for a while.
 
 use std::fmt;
+use std::net::IpAddr;
 use std::path::PathBuf;
 
 use clap::ValueEnum;
 use jiff::Timestamp;
+use keelson_cli::Result;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
@@ -48,6 +50,22 @@ pub struct Kept {
     pub expires: i64,
     #[serde(default)]
     pub role: Role,
+    /// How many machines may join with it. `None` stands for any number.
+    pub max_machines: Option<u32>,
+    /// The addresses of the machines that have used it, if their number is limited. Each may repeat a join that was cut short.
+    #[serde(default)]
+    pub machines: Vec<IpAddr>,
+}
+
+impl Kept {
+    pub fn save(&self, layout: &Layout, id: &str) -> Result<()> {
+        files::directory(&directory(layout), 0o700)?;
+        files::write(&directory(layout).join(id), &serde_json::to_vec(self).expect("a token is always JSON"), 0o600)
+    }
+
+    fn admits(&self, machine: IpAddr) -> bool {
+        self.machines.contains(&machine) || self.max_machines.is_none_or(|most| self.machines.len() < most as usize)
+    }
 }
 
 pub fn hash(secret: &str) -> String {
@@ -81,11 +99,20 @@ pub fn last_end(layout: &Layout) -> Option<Timestamp> {
     kept(layout).last().and_then(|(_, kept)| Timestamp::from_second(kept.expires).ok())
 }
 
-/// What a machine with this token may become, if the token is valid.
-pub fn role(layout: &Layout, id: &str, secret: &str) -> Option<Role> {
-    let found =
-        kept(layout).into_iter().find(|(known, kept)| known == id && kept.secret_hash == kept.role.hash(secret));
-    found.map(|(_, kept)| kept.role)
+/// Returns the token if it is valid, and other machines have not used it up.
+pub fn find(layout: &Layout, id: &str, secret: &str, machine: IpAddr) -> Option<Kept> {
+    let (_, token) = kept(layout).into_iter().find(|(known, _)| known == id)?;
+    (token.secret_hash == token.role.hash(secret) && token.admits(machine)).then_some(token)
+}
+
+/// Counts a machine against the token's limit, before it gets any key. Returns false if the token does not admit it.
+pub fn spend(layout: &Layout, id: &str, secret: &str, machine: IpAddr) -> Result<bool> {
+    let Some(mut token) = find(layout, id, secret, machine) else { return Ok(false) };
+    if token.max_machines.is_some() && !token.machines.contains(&machine) {
+        token.machines.push(machine);
+        token.save(layout, id)?;
+    }
+    Ok(true)
 }
 
 #[cfg(test)]
@@ -100,6 +127,21 @@ mod tests {
         for wrong in ["", "a.b.c", &text[..text.len() - 1], &format!("{text}.x")] {
             assert!(wrong.parse::<Token>().is_err(), "{wrong}");
         }
+    }
+
+    #[test]
+    fn a_token_admits_only_its_number_of_machines_and_those_again() -> Result<()> {
+        let root = tempfile::tempdir().expect("a directory");
+        let layout = Layout::new(root.path());
+        for (max_machines, expected) in [(Some(1), [true, false, true]), (Some(2), [true; 3]), (None, [true; 3])] {
+            let (expires, role) = (Timestamp::now().as_second() + 3600, Role::Server);
+            Kept { secret_hash: hash("s"), expires, role, max_machines, machines: Vec::new() }.save(&layout, "a")?;
+            assert!(!spend(&layout, "a", "wrong", [192, 0, 2, 9].into())?);
+            for (last, is_admitted) in [1, 2, 1].into_iter().zip(expected) {
+                assert_eq!(spend(&layout, "a", "s", [192, 0, 2, last].into())?, is_admitted, "{max_machines:?}");
+            }
+        }
+        Ok(())
     }
 
     #[test]

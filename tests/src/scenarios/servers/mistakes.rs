@@ -24,7 +24,8 @@ pub fn joining() -> Result<()> {
         until(1, "198.18.0.44:6443", || first.kubectl("get endpoints kubernetes"))?;
         first.kubectl("get nodes --server=https://198.18.0.44:6443")?;
         refused(third.start(&of_another_cluster(&join)), "node gamma of another cluster");
-        refused(first.start(&join), "a cluster of this machine's own");
+        refused(first.start(&join), "was used by another machine");
+        refused(first.start(&second.invitation("server")?), "a cluster of this machine's own");
 
         third.keelson("down", &["--purge"])?;
         refused(third.start(&join), "keelson node remove gamma");
