@@ -60,6 +60,7 @@ impl Authenticator {
             if let Some(verifier) = &self.service_accounts
                 && let Some(user) = verifier.authenticate(token, sources.registry, sources.cache, sources.store).await
             {
+                self.revocations.check_token(&user, sources.store).await?;
                 return Ok(user);
             }
             if let Some((user, _)) =
@@ -88,6 +89,7 @@ impl Authenticator {
         if let Some(verifier) = &self.service_accounts
             && let Some(found) = verifier.review(token, wanted, sources.registry, sources.cache, sources.store).await
         {
+            self.revocations.check_token(&found.0, sources.store).await?;
             return Ok(found);
         }
         self.try_optional_authenticators(token, wanted, sources).await

@@ -13,6 +13,7 @@ pub mod flags;
 mod issuer;
 mod legacy;
 mod oidc;
+pub mod requester;
 mod revocation;
 mod service_account;
 mod token_file;

@@ -12,7 +12,7 @@ use keelson_process::identity::revocation::{Entry, STORE_KEY};
 use keelson_wire::etcdserverpb::RangeRequest;
 use tokio::sync::{Mutex, watch};
 
-use super::{Failure, User, x509::ClientCertificate};
+use super::{Failure, User, requester::Requester, x509::ClientCertificate};
 use crate::storage::{self, Store};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -115,6 +115,19 @@ impl Revocations {
             }
             false => Ok(certificate.user.clone()),
         }
+    }
+
+    /// Fails if the user's token was requested by somebody who has had a certificate revoked since. Which of that person's certificates
+    /// made the request is not recorded.
+    pub async fn check_token(&self, user: &User, store: &Store) -> Result<(), Failure> {
+        let Some(Requester { name, at }) = Requester::of_token(user) else { return Ok(()) };
+        self.load_once(store).await?;
+        let list = self.list.load();
+        let list = list.as_ref().filter(|list| !list.is_unknown).ok_or_else(|| Failure::needing_repair(DAMAGED))?;
+        if list.by_name.get(&name).into_iter().flatten().any(|entry| at <= entry.revoked_at) {
+            return Err(Failure::new(format!("the token was requested by {name:?}, who has been revoked")));
+        }
+        Ok(())
     }
 
     /// Returns true if any certificate of this user name is revoked or may be.

@@ -24,6 +24,7 @@ use serde_json::{Value, json};
 use super::{
     Error, User,
     legacy::{self, LegacyClaims},
+    requester::Requester,
 };
 use crate::{cache::Cache, registry::Registry, storage::Store};
 use bound::{BoundObject, LEEWAY, Requirement};
@@ -69,6 +70,8 @@ struct Claims {
     iat: u64,
     #[serde(rename = "kubernetes.io")]
     private: KubernetesClaims,
+    #[serde(default, rename = "keelson.dev")]
+    requester: Option<Requester>,
     /// The Secret in which a legacy token lives.
     #[serde(skip)]
     home: Option<String>,
@@ -255,6 +258,7 @@ impl Verifier {
                 secret: None,
                 node: None,
             },
+            requester: None,
             home: Some(legacy_claims.secret),
         })
     }
@@ -288,6 +292,7 @@ fn user_of(claims: &Claims) -> User {
             add(&format!("{name}-uid"), &reference.uid);
         }
     }
+    extra.extend(claims.requester.iter().flat_map(Requester::extras));
     let mut groups = User::service_account_groups(&private.namespace);
     groups.push(User::AUTHENTICATED.to_owned());
     User { name: claims.sub.clone(), uid: private.serviceaccount.uid.clone(), groups, extra }

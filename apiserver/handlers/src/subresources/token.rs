@@ -6,6 +6,7 @@ use keelson_objects::status::{GroupResource, StatusError};
 use keelson_objects::time;
 use serde_json::{Map, Value, json};
 
+use crate::authentication::requester::{CLAIM, Requester};
 use crate::cluster::Cluster;
 use crate::fields::{Fields, FieldsMut};
 use crate::registry::Exchange;
@@ -38,7 +39,10 @@ impl Exchange for IssueToken {
 
         let issued = time::now().as_second();
         let expires = issued + body.sub("spec").int("expirationSeconds").unwrap_or(DEFAULT_SECONDS);
-        let claims = claims(&issuer.issuer, &account, bound, body.sub("spec"), issued, expires);
+        let mut claims = claims(&issuer.issuer, &account, bound, body.sub("spec"), issued, expires);
+        if let Some(requester) = Requester::of_request(&request.user) {
+            claims[CLAIM] = json!(requester);
+        }
         let token = issuer
             .sign(&claims)
             .map_err(|error| StatusError::internal(format!("failed to generate token: {error}")))?;

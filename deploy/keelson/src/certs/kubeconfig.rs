@@ -1,6 +1,9 @@
 //! `keelson kubeconfig`: credentials for another machine, or for somebody else.
 
+use std::fs::{File, Permissions};
 use std::net::{IpAddr, Ipv4Addr};
+use std::os::fd::AsFd as _;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 
 use base64::Engine as _;
@@ -12,6 +15,8 @@ use keelson_supervisor::pki::kubeconfig::{document, with_ca, with_keys};
 use keelson_supervisor::pki::{Authority, SigningRequest, Subject};
 use keelson_supervisor::{files, machine, plan};
 use serde_json::{Value, json};
+
+use crate::certs::holders;
 
 #[derive(Args)]
 pub struct Options {
@@ -120,8 +125,22 @@ pub fn print(layout: &Layout, options: &Options) -> Result<()> {
                 Subject { common_name: user.clone(), organizations: options.groups.clone(), ..Subject::default() };
             let request = SigningRequest::new(user)?;
             let certificate = Authority::ensure(layout)?.sign(&request.pem, &subject)?;
+            holders::note_issue(layout, user)?;
             with_keys(user, clusters, &ca, certificate.as_bytes(), request.key.as_bytes())
         }
     };
+    make_stdout_private().map_err(|error| {
+        Error::tried("keep other users from reading the kubeconfig", error).hint("redirect it to another file system")
+    })?;
     output::show(&text)
+}
+
+/// A shell creates the file of a redirection with the user's umask, which usually lets everybody read it.
+fn make_stdout_private() -> std::io::Result<()> {
+    let stdout = File::from(std::io::stdout().as_fd().try_clone_to_owned()?);
+    let metadata = stdout.metadata()?;
+    if metadata.is_file() && metadata.permissions().mode() & 0o077 != 0 {
+        stdout.set_permissions(Permissions::from_mode(0o600))?;
+    }
+    Ok(())
 }

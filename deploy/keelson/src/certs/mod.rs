@@ -2,6 +2,7 @@
 
 mod confirmation;
 mod copies;
+pub mod holders;
 pub mod kubeconfig;
 mod revoke;
 

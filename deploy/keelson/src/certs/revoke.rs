@@ -19,9 +19,9 @@ use keelson_supervisor::store::{Access, is_witness};
 use serde_json::Value;
 
 use super::confirmation;
+use super::holders::{self, NODE};
 use crate::host::person;
 
-const NODE: &str = "system:node:";
 const MAY_ACCEPT: &str = "may still accept the certificates";
 /// Of a common name (RFC 5280 allows 64; names of nodes and service accounts are longer).
 const MAX_NAME_LENGTH: usize = 320;
@@ -29,7 +29,7 @@ const MAX_NAME_LENGTH: usize = 320;
 #[derive(Args)]
 #[command(group = ArgGroup::new("which").required(true).args(["user", "node", "file", "list"]))]
 pub struct Options {
-    /// All certificates that have been issued to this user; those issued later are valid
+    /// All certificates that have been issued to this user, and the tokens that the user has requested; those issued later are valid
     #[arg(long, value_name = "NAME")]
     user: Option<String>,
     /// All certificates that have been issued to this node; it can join again with a new token
@@ -44,7 +44,7 @@ pub struct Options {
     /// Accept the certificates again
     #[arg(long, conflicts_with = "force")]
     undo: bool,
-    /// Also revoke the administrator's certificates, or one of a component that another server may be using
+    /// Also revoke a name that the cluster does not know, the administrator's certificates, or one of a component that another server may be using
     #[arg(long)]
     force: bool,
 }
@@ -77,6 +77,9 @@ pub async fn act(layout: &Layout, cluster: &Cluster, options: Options) -> Result
     let own: Vec<Certificate> =
         pki::file_names(cluster).iter().map(|name| Certificate::read(layout, name)).collect::<Result<_>>()?;
     check(&target, &own, options.force)?;
+    if target.key_sha256.is_none() && !options.force {
+        holders::require_known(layout, &target.name).await?;
+    }
     let unconfirmed = confirmation::revoke(layout, &target.name, target.key_sha256.as_deref()).await?;
     if let Some(node) = target.name.strip_prefix(NODE).filter(|_| cluster.networking.is_encrypted()) {
         crate::wireguard::revoke_key(layout, node).await?;

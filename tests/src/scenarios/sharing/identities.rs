@@ -59,9 +59,27 @@ fn of_users(server: &Machine) -> Result<()> {
     works(&desktop)?;
     is_shut_out_of_the_agent(server, &laptop)?;
 
+    // Ada makes a token, and with that another one.
+    server.kubectl("create clusterrolebinding robot --clusterrole=cluster-admin --serviceaccount=default:default")?;
+    let token = |credentials: &str| -> Result<String> {
+        let token = server.kubectl(&format!("create token default --duration=87600h {credentials}"))?;
+        let ca = server.cluster.configuration().join("pki/ca.crt");
+        let place = format!("--server=https://{}:6443 --certificate-authority={}", server.address, ca.display());
+        Ok(format!("--kubeconfig=/dev/null {place} --token={}", token.trim()))
+    };
+    let (adas, administrators) = (token(&format!("--kubeconfig={desktop}"))?, token("")?);
+    let inherited = token(&adas)?;
+    server.kubectl(&format!("get nodes {inherited}"))?;
+
+    refused(server.keelson("certs", &["revoke", "--user=Ada"]), r#"did you mean "ada""#);
+    refused(server.keelson("certs", &["revoke", "--node=betta"]), "nothing was revoked");
     server.keelson("certs", &["revoke", "--user=ada"])?;
-    is_shut_out(server, &format!("--kubeconfig={desktop}"));
-    works(&issue("new")?)?;
+    for credentials in [&format!("--kubeconfig={desktop}"), &adas, &inherited] {
+        is_shut_out(server, credentials);
+    }
+    for credentials in [administrators, token(&format!("--kubeconfig={}", issue("new")?))?] {
+        server.kubectl(&format!("get nodes {credentials}"))?;
+    }
     // At the start of a line: a key's hash may have these letters too.
     until(2, "\nada ", || server.keelson("certs", &["revoke", "--list"]))?;
     server.keelson("certs", &["revoke", "--undo", "--user=ada"])?;
