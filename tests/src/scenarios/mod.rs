@@ -50,6 +50,7 @@ mod rented_machines;
 #[doc(hidden)]
 mod restores;
 pub mod rollouts;
+mod safe_defaults;
 mod saved_ruleset;
 mod scraping;
 mod servers;
@@ -127,6 +128,7 @@ pub fn all() -> Vec<Scenario<World>> {
     scenarios.extend(rollouts::SCENARIOS);
     scenarios.extend(incarnations::SCENARIOS);
     scenarios.extend(restores::SCENARIOS);
+    scenarios.extend(safe_defaults::SCENARIOS);
     scenarios.push(together::SCENARIO);
     scenarios.extend(store_power::SCENARIOS);
     scenarios.extend(tutorial::SCENARIOS);

@@ -5,7 +5,7 @@ use std::fs::File;
 use keelson_cli::Result;
 use keelson_supervisor::cluster::{Cluster, Layout, Mark};
 use keelson_supervisor::processes::supervisor::STORED_SETTINGS;
-use keelson_supervisor::{files, machine};
+use keelson_supervisor::{files, machine, runtime};
 use nix::fcntl::Flock;
 
 /// If the supervisor has run `down` because of a removal, waits for any `up` or `join`, and keeps the next one out.
@@ -14,7 +14,7 @@ pub fn lock_out_joins(layout: &Layout) -> Result<Option<Flock<File>>> {
     is_for_removal.then(|| files::lock(&layout.configuration())).transpose()
 }
 
-/// Does nothing unless the machine has been removed. Its processes must have stopped. Volumes and images stay for another join.
+/// Does nothing unless the machine has been removed. Its processes must have stopped. Volumes and loaded images stay for another join.
 pub async fn erase_keys(layout: &Layout, cluster: &Cluster) -> Result<()> {
     if !Mark::Removed.is_set(layout) {
         return Ok(());
@@ -30,7 +30,11 @@ fn erase_files(layout: &Layout, cluster: &Cluster) -> Result<()> {
         all.extend([layout.shared_settings(), layout.last_good()]);
     }
     // One that fails must not save the others.
-    Vec::from_iter(all.iter().map(|path| files::remove(path))).into_iter().collect()
+    let mut outcomes = Vec::from_iter(all.iter().map(|path| files::remove(path)));
+    if !cluster.has_store() {
+        outcomes.extend(cluster.node_names().iter().map(|node| runtime::erase_database(layout, node)));
+    }
+    outcomes.into_iter().collect()
 }
 
 #[cfg(test)]
@@ -48,12 +52,13 @@ mod tests {
             layout.offline_cache("node-1").join("tunnel/view.json"),
             layout.node_state("node-1").join("agent/volumes/a"),
         );
-        [&key, &volume].into_iter().try_for_each(|file| files::write(file, b"", 0o600))?;
+        let database = layout.node_state("node-1").join("containerd/io.containerd.metadata.v1.bolt/meta.db");
+        [&key, &volume, &database].into_iter().try_for_each(|file| files::write(file, b"", 0o600))?;
         erase_keys(&layout, &cluster).await?;
-        assert!(key.exists());
+        assert!(key.exists() && database.exists());
         Mark::Removed.set(&layout)?;
         erase_keys(&layout, &cluster).await?;
-        assert!(!key.exists() && volume.exists());
+        assert!(!key.exists() && !database.exists() && volume.exists());
         Ok(())
     }
 }

@@ -1,7 +1,7 @@
 //! `keelson support`: one archive for a bug report.
 //!
 //! It holds what a fixed list of commands and requests prints, and the ends of the components' logs. No file of the configuration
-//! directory, no Secret or ConfigMap, no pod's spec and no pod's log is read. All text is scrubbed besides, since flags and logs are
+//! directory, no Secret or ConfigMap, no pod's spec and no pod's log is read, and the access log is left out. All text is scrubbed besides, since flags and logs are
 //! free text.
 
 use std::io::{Read, Seek, SeekFrom};
@@ -169,6 +169,11 @@ fn write(path: &Path, directory: &str, entries: &Entries) -> std::io::Result<()>
     keelson_files::sync(path)
 }
 
+/// Leaves out the lines of the gateway's access log, which has visitors' addresses, and paths that may be secret links.
+fn without_access_log(text: &str) -> String {
+    text.split_inclusive('\n').filter(|line| !(line.contains(r#""client":"#) && line.contains(r#""path":"#))).collect()
+}
+
 fn scrubbed(text: &str) -> String {
     /// What the first group matches stays.
     const SECRETS: [&str; 9] = [
@@ -186,7 +191,7 @@ fn scrubbed(text: &str) -> String {
     ];
     static PATTERNS: LazyLock<[Regex; 9]> =
         LazyLock::new(|| SECRETS.map(|pattern| Regex::new(pattern).expect("a constant pattern")));
-    PATTERNS.iter().fold(text.to_owned(), |text, pattern| pattern.replace_all(&text, "${1}***").into_owned())
+    PATTERNS.iter().fold(without_access_log(text), |text, pattern| pattern.replace_all(&text, "${1}***").into_owned())
 }
 
 #[cfg(test)]
@@ -200,6 +205,7 @@ mod tests {
             "eyJhbGciOiJSUzI1.eyJhiddenaaaa.hidden",
             "join with hidden.0123456789abcdef now",
             "Authorization: Bearer hidden-hidden",
+            r#"{"time":"2026-01-02T03:04:05Z","client":"192.0.2.7","method":"GET","host":"a","path":"/reset/hidden"}"#,
             "https://user:hidden@proxy:3128",
             "--oidc-client-secret=hidden",
             r#"{"password": "hidden"}"#,

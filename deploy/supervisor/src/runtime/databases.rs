@@ -12,7 +12,7 @@ use super::bolt;
 use crate::files;
 use crate::plan::containerd::{CONTENT, OVERLAYFS};
 
-const METADATA: &str = "io.containerd.metadata.v1.bolt/meta.db";
+pub(super) const METADATA: &str = "io.containerd.metadata.v1.bolt/meta.db";
 const NATIVE: &str = "io.containerd.snapshotter.v1.native";
 /// In containerd's directory: what its databases held when it was last stopped, by their paths. Twice, since a disk that damages a
 /// database may damage this too.

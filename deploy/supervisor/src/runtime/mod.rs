@@ -8,5 +8,5 @@ pub mod loaded_images;
 mod repair;
 mod watch;
 
-pub use repair::{note_stop, obstacle, problems, repair, request};
+pub use repair::{erase_database, note_stop, obstacle, problems, repair, request};
 pub use watch::keep;

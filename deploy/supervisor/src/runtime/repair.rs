@@ -37,6 +37,16 @@ pub fn request(layout: &Layout, node: &str, why: &str) -> Result<()> {
     files::write(&under_way(layout, node), why.as_bytes(), 0o600)
 }
 
+/// Erases the database that has the environment of past containers, and so values of Secrets. The next start is a reset.
+pub fn erase_database(layout: &Layout, node: &str) -> Result<()> {
+    let root = containerd::root(layout, node);
+    if root.join(databases::METADATA).exists() {
+        files::remove(&root.join(databases::METADATA))?;
+        request(layout, node, "its database was erased when the node was removed from its cluster")?;
+    }
+    aside::remove(&root)
+}
+
 /// Of a containerd that has ended.
 pub fn note_stop(layout: &Layout, node: &str) {
     if let Err(error) = databases::note_stop(&containerd::root(layout, node)) {
