@@ -45,7 +45,7 @@ doctor_passes blue
 
 step "A rollback gives the writer the earlier data"
 in_writer 'echo after >/data/homes/member/word'
-on server keelson volume rollback default/shared --to=before
+on server keelson volume rollback default/shared --to=before --yes
 eventually prints before in_writer 'cat /data/homes/member/word'
 
 step "A deleted claim comes back"

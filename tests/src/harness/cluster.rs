@@ -204,7 +204,7 @@ impl Cluster {
     pub fn purge_beside(&mut self, process: &str) -> Result<()> {
         let network = format!("--net=/proc/{}/ns/net", self.pid_of(process)?);
         let (keelson, root) = (self.keelson.display().to_string(), self.root.display().to_string());
-        let output = run("nsenter", &[&network, &keelson, "down", "--purge", "--root", &root], None)?;
+        let output = run("nsenter", &[&network, &keelson, "down", "--purge", "--yes", "--root", &root], None)?;
         self.purged = output.succeeded();
         if self.purged { Ok(()) } else { Err(output.stderr.into()) }
     }
@@ -213,7 +213,7 @@ impl Cluster {
     pub fn purge(&mut self) -> Result<Output> {
         self.save_logs();
         self.purged = true;
-        self.keelson("down", &["--purge".to_owned()])
+        self.keelson("down", &["--purge".to_owned(), "--yes".to_owned()])
     }
 }
 

@@ -33,7 +33,7 @@ pub struct Options {
     /// Also delete the cluster: its data, configuration, mounts, namespaces, cgroups, links, routes, nft tables
     #[arg(long)]
     pub purge: bool,
-    /// Do not ask before the purge deletes volumes; without a terminal it never does
+    /// Do not ask before the purge deletes volumes; without a terminal this is required
     #[arg(long, short, requires = "purge")]
     yes: bool,
     /// Upper limit for each pod's termination grace period; 0 kills pods at once [default: 3600, with --purge 10]

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::PersistentVolume;
 use keelson_cli::prompt;
-use keelson_cli::{Error, Result, output, say};
+use keelson_cli::{Result, output, say};
 use keelson_client::ListOptions;
 use keelson_copier::{RETIRED, SNAPSHOTS, STANDBYS};
 use keelson_objects::storage::directories::NODE;
@@ -18,7 +18,7 @@ use crate::host::sized;
 /// The cluster may be down, and the claims' names are only a help.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Names the volumes that a purge deletes, and asks if a person is there. `unmounted` are the mounts that it leaves whole.
+/// Names the volumes that a purge deletes, and fails without consent. `unmounted` are the mounts that it leaves whole.
 pub async fn confirm_purge(
     layout: &Layout,
     cluster: &Cluster,
@@ -36,16 +36,9 @@ pub async fn confirm_purge(
     };
     let mut lines = vec![format!("The purge deletes the data of {} volume(s):", doomed.len())];
     lines.extend(doomed.iter().map(line));
-    if is_confirmed || !prompt::is_interactive() {
-        lines.iter().for_each(|line| say!("{line}"));
-        return Ok(());
-    }
-    // Standard output may be redirected.
-    lines.iter().for_each(output::warn);
-    if prompt::confirm("Delete them?")? {
-        return Ok(());
-    }
-    Err(Error::new("nothing was stopped or deleted").hint("copy what you need, then purge again; --yes does not ask"))
+    // The question goes to standard error, because standard output may be redirected.
+    lines.iter().for_each(|line| if is_confirmed { say!("{line}") } else { output::warn(line) });
+    prompt::require_consent(is_confirmed, "Delete them?")
 }
 
 fn doomed(layout: &Layout, cluster: &Cluster, unmounted: &[PathBuf]) -> Vec<PathBuf> {

@@ -81,10 +81,7 @@ impl Options {
             say!("Nothing was changed.");
             return Ok(false);
         }
-        if self.yes || prompt::is_interactive() && prompt::confirm("Go on?")? {
-            return Ok(true);
-        }
-        Err(Error::new("nothing was changed").hint("to go on without being asked, add --yes"))
+        prompt::require_consent(self.yes, "Go on?").map(|()| true)
     }
 }
 

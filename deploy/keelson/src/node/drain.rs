@@ -18,13 +18,23 @@ use crate::volume::{snapshot, standbys};
 
 const PAUSE: Duration = Duration::from_millis(500);
 
+/// What a drain may destroy. The flags are kubectl's.
+#[derive(Args, Clone, Copy)]
+pub struct AcceptedLosses {
+    /// Also evict pods that no controller would replace
+    #[arg(long)]
+    pub force: bool,
+    /// Also evict pods that have an emptyDir, whose data is lost
+    #[arg(long)]
+    pub delete_emptydir_data: bool,
+}
+
 #[derive(Args)]
 pub struct Options {
     /// As `kubectl get nodes` shows it
     name: String,
-    /// Also evict pods that no controller would replace
-    #[arg(long)]
-    force: bool,
+    #[command(flatten)]
+    losses: AcceptedLosses,
     /// Evict without waiting for replacements, as kubectl drain does
     #[arg(long)]
     no_surge: bool,
@@ -64,7 +74,15 @@ struct Resident {
     /// The kind of its controller.
     controller: Option<String>,
     is_leaving: bool,
+    has_empty_dir: bool,
     claims: Vec<String>,
+}
+
+impl Resident {
+    /// Returns true for the pods of DaemonSets and for static pods, which a drain leaves alone.
+    fn belongs_to_node(&self) -> bool {
+        matches!(self.controller.as_deref(), Some("DaemonSet" | "Node"))
+    }
 }
 
 async fn residents(client: &Client, node: &str, further_fields: Option<&str>) -> Result<Vec<Resident>> {
@@ -73,6 +91,8 @@ async fn residents(client: &Client, node: &str, further_fields: Option<&str>) ->
     let pods = client.all::<Pod>().list(&which).await;
     let resident = |pod: Pod| {
         let claims = claims_of(&pod);
+        let mut volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
+        let has_empty_dir = volumes.any(|volume| volume.empty_dir.is_some());
         let mut owners = pod.metadata.owner_references.into_iter().flatten();
         Resident {
             namespace: pod.metadata.namespace.unwrap_or_default(),
@@ -80,6 +100,7 @@ async fn residents(client: &Client, node: &str, further_fields: Option<&str>) ->
             uid: pod.metadata.uid.unwrap_or_default(),
             controller: owners.find(|owner| owner.controller == Some(true)).map(|owner| owner.kind),
             is_leaving: pod.metadata.deletion_timestamp.is_some(),
+            has_empty_dir,
             claims,
         }
     };
@@ -116,24 +137,31 @@ pub async fn refuse_losses(client: &Client, node: &str, force: bool) -> Result<(
         .hint("move or delete them first, as --move-volumes does for local volumes but not for snapshots, or give them up with --force"))
 }
 
-/// Without `force`, fails if the node has pods that no controller would replace.
-pub async fn refuse_unmanaged(client: &Client, name: &str, force: bool) -> Result<()> {
+/// Fails if the node has pods whose eviction would destroy what the user has not given up.
+pub async fn refuse_evictions(client: &Client, name: &str, accepted: AcceptedLosses) -> Result<()> {
     let unmanaged = unmanaged(client, name).await?;
-    if !unmanaged.is_empty() && !force {
+    if !unmanaged.is_empty() && !accepted.force {
         let what = format!("nothing was changed, because no controller would replace {}", unmanaged.join(", "));
         return Err(Error::new(what).hint("delete them first, or give them up with --force"));
     }
-    Ok(())
+    let mut pods = residents(client, name, Some(UNFINISHED)).await?;
+    pods.retain(|pod| pod.has_empty_dir && !pod.is_leaving && !pod.belongs_to_node());
+    if pods.is_empty() || accepted.delete_emptydir_data {
+        return Ok(());
+    }
+    Err(Error::new(format!("{name} was not drained, because these pods would lose the data of their emptyDirs"))
+        .listing(pods.iter().map(|pod| format!("{}/{}", pod.namespace, pod.name)).collect())
+        .hint("give it up with --delete-emptydir-data"))
 }
 
-async fn cordon(client: &Client, name: &str, force: bool) -> Result<()> {
+async fn cordon(client: &Client, name: &str, accepted: AcceptedLosses) -> Result<()> {
     let nodes = client.all::<Node>();
     if nodes.find(name).await.map_err(|error| Error::tried("read the node", error))?.is_none() {
         return Err(
             Error::new(format!("the cluster has no node {name}")).hint("`kubectl get nodes` shows those that it has")
         );
     }
-    refuse_unmanaged(client, name, force).await?;
+    refuse_evictions(client, name, accepted).await?;
     let cordon = Patch::Merge(json!({ "spec": { "unschedulable": true } }));
     nodes.patch(name, &cordon).await.map_err(|error| Error::tried("cordon the node", error))?;
     say!("{name} is cordoned.");
@@ -141,8 +169,8 @@ async fn cordon(client: &Client, name: &str, force: bool) -> Result<()> {
 }
 
 /// Drains a node that is to be removed, with all of its local volumes.
-pub async fn evacuate(client: &Client, name: &str, seconds: u32) -> Result<()> {
-    cordon(client, name, false).await?;
+pub async fn evacuate(client: &Client, name: &str, accepted: AcceptedLosses, seconds: u32) -> Result<()> {
+    cordon(client, name, accepted).await?;
     drain(client, name, Means::Evict, Volumes::MustMove, seconds, |state| say!("  {state}")).await?;
     // The ephemeral volumes are deleted a moment after their pods.
     let started = Instant::now();
@@ -155,7 +183,7 @@ pub async fn evacuate(client: &Client, name: &str, seconds: u32) -> Result<()> {
 /// `keelson node drain`
 pub async fn command(client: &Client, options: &Options) -> Result<()> {
     let name = &options.name;
-    cordon(client, name, options.force).await?;
+    cordon(client, name, options.losses).await?;
     let volumes = if options.keep_volumes { Volumes::ToStandbys } else { Volumes::MoveIfPossible };
     let means = if options.no_surge { Means::Evict } else { Means::Surge };
     drain(client, name, means, volumes, options.timeout, |state| say!("  {state}")).await?;
@@ -227,7 +255,7 @@ pub async fn drain(
             format!("type the command again, or drain with --keep-volumes; or keep the node: kubectl uncordon {node}");
         moves.check().map_err(|error| error.hint(advice))?;
         let mut pods = residents(client, node, Some(UNFINISHED)).await?;
-        pods.retain(|pod| !matches!(pod.controller.as_deref(), Some("DaemonSet" | "Node")));
+        pods.retain(|pod| !pod.belongs_to_node());
         let before = std::mem::take(&mut staying);
         for pod in &pods {
             let why = if moves.is_copying(&pod.claims) && !pod.is_leaving {

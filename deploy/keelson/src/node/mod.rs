@@ -30,7 +30,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::volume::{retired, snapshot, standbys};
 use crate::{certs, store};
-use drain::Volumes;
+use drain::{AcceptedLosses, Volumes};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(250);
@@ -52,6 +52,9 @@ pub struct Removal {
     /// Give up pods that no controller would make anew, and volumes, snapshots and last copies on the node; ignore disruption budgets
     #[arg(long)]
     force: bool,
+    /// Also evict pods that have an emptyDir, whose data is lost. --force includes this
+    #[arg(long)]
+    delete_emptydir_data: bool,
     /// Move the node's local volumes to other nodes first
     #[arg(long, conflicts_with = "force")]
     move_volumes: bool,
@@ -96,7 +99,7 @@ async fn remove(layout: &Layout, cluster: &Cluster, removal: Removal) -> Result<
     }
     if node.is_none() && leaving.is_empty() {
         return Err(Error::new(format!("the cluster has no node {name}")).hint(format!(
-            "`keelson status` shows those that it has; to shut out a deleted one: keelson certs revoke --node {}",
+            "`keelson status` shows those that it has; to shut out a deleted one: keelson certs revoke --force --node {}",
             quoted(name)
         )));
     }
@@ -106,10 +109,13 @@ async fn remove(layout: &Layout, cluster: &Cluster, removal: Removal) -> Result<
         return Err(Error::new(format!("nothing was changed, because these would be lost with {name}: {snapshots}"))
 .hint("delete them, or move the volumes with `keelson node drain` and then give the snapshots up with --force"));
     }
+    let accepted =
+        AcceptedLosses { force: removal.force, delete_emptydir_data: removal.force || removal.delete_emptydir_data };
     if removal.move_volumes && node.is_some() {
-        drain::evacuate(&client, name, removal.timeout).await?;
+        drain::evacuate(&client, name, accepted, removal.timeout).await?;
     }
     drain::refuse_losses(&client, name, removal.force).await?;
+    drain::refuse_evictions(&client, name, accepted).await?;
     if !removal.force {
         refuse_kept_copies(layout, &client, node.clone()).await?;
     }

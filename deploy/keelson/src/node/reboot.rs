@@ -14,7 +14,7 @@ use keelson_supervisor::fleet::Task;
 use keelson_supervisor::{api, files};
 use serde_json::json;
 
-use super::drain::{self, Means, Volumes};
+use super::drain::{self, AcceptedLosses, Means, Volumes};
 use super::{TIMEOUT, change};
 use crate::fleet::commands;
 
@@ -32,9 +32,8 @@ pub struct Options {
     /// Reboot every machine. This one comes last
     #[arg(long)]
     all: bool,
-    /// Also evict pods that no controller would replace
-    #[arg(long)]
-    force: bool,
+    #[command(flatten)]
+    losses: AcceptedLosses,
     /// Evict without waiting for replacements, as kubectl drain does
     #[arg(long)]
     no_surge: bool,
@@ -96,7 +95,7 @@ async fn reboot(layout: &Layout, cluster: &Cluster, machine: &Machine, options: 
     // The pods of the only machine have nowhere to go, and start again after the boot.
     if api::nodes(&client).await?.len() > nodes.len() {
         for node in &nodes {
-            cordon(&client, node, options.force).await?;
+            cordon(&client, node, options.losses).await?;
             let means = if options.no_surge { Means::Evict } else { Means::Surge };
             drain::drain(&client, node, means, Volumes::ToStandbys, options.timeout, |state| say!("  {state}")).await?;
         }
@@ -129,8 +128,8 @@ async fn read(client: &Client, name: &str) -> Result<Node> {
     in_time("read the node", TIMEOUT, client.all::<Node>().get(name)).await
 }
 
-async fn cordon(client: &Client, name: &str, force: bool) -> Result<()> {
-    drain::refuse_unmanaged(client, name, force).await?;
+async fn cordon(client: &Client, name: &str, accepted: AcceptedLosses) -> Result<()> {
+    drain::refuse_evictions(client, name, accepted).await?;
     if read(client, name).await?.spec.and_then(|spec| spec.unschedulable) == Some(true) {
         return Ok(());
     }

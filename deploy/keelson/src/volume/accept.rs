@@ -27,7 +27,7 @@ const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(20);
 pub struct Options {
     #[command(flatten)]
     claim: ClaimName,
-    /// Do not ask; without a terminal it never does
+    /// Do not ask; without a terminal this is required
     #[arg(long, short)]
     yes: bool,
 }
@@ -52,9 +52,7 @@ pub async fn command(client: &Client, options: &Options) -> Result<()> {
         }
     }
     let question = format!("The copy of {key} on {} may lack writes. Go on with it?", asked.node);
-    if !options.yes && prompt::is_interactive() && !prompt::confirm(&question)? {
-        return Err(Error::new("nothing was changed"));
-    }
+    prompt::require_consent(options.yes, &question)?;
     let accept = async || {
         let object = client.all::<PersistentVolume>().get(&asked.name).await?;
         let volume = state_of(&object);

@@ -32,7 +32,7 @@ pub struct Options {
     /// Fail over even if the standby's copy is damaged
     #[arg(long)]
     accept_damage: bool,
-    /// Do not ask before the latest writes are given up; without a terminal it never does
+    /// Do not ask before the latest writes are given up; without a terminal this is required
     #[arg(long, short)]
     yes: bool,
 }
@@ -101,9 +101,7 @@ pub async fn command(client: &Client, options: &Options) -> Result<()> {
     if let Some(why) = &group[0].unplaced {
         output::warn(format_args!("Warning: its pods may not start on {to}: {why}."));
     }
-    if !options.yes && prompt::is_interactive() && !prompt::confirm("What it lacks will be lost. Fail over?")? {
-        return Err(Error::new("nothing was changed"));
-    }
+    prompt::require_consent(options.yes, "What it lacks will be lost. Fail over?")?;
     if has_just_stopped {
         mark_silent(client, from).await?;
     }

@@ -39,7 +39,7 @@ pub struct Erase {
     /// The retired copies, as `keelson volumes` shows them
     #[arg(required = true, value_name = "ID")]
     ids: Vec<String>,
-    /// Do not ask; without a terminal it never does
+    /// Do not ask; without a terminal this is required
     #[arg(long, short)]
     yes: bool,
 }
@@ -101,12 +101,10 @@ pub async fn erase(layout: &Layout, client: &Client, options: &Erase) -> Result<
         return Err(unknown(id));
     }
     let chosen = Vec::from_iter(all.iter().filter(|found| options.ids.contains(&found.copy.id)));
-    if !options.yes && prompt::is_interactive() {
+    if !options.yes {
         chosen.iter().for_each(|found| say!("{}", found.describe()));
-        if !prompt::confirm("Erase this data for good?")? {
-            return Err(Error::new("nothing was erased"));
-        }
     }
+    prompt::require_consent(options.yes, "Erase this data for good?")?;
     for found in chosen {
         found.run(Job::Erase { id: found.copy.id.clone() }).await?;
         say!("Erased {}.", found.describe());

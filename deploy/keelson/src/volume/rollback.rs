@@ -22,7 +22,7 @@ pub struct Options {
     /// The VolumeSnapshot, in the claim's namespace
     #[arg(long, value_name = "SNAPSHOT", required_unless_present = "cancel")]
     to: Option<String>,
-    /// Do not ask before later writes are discarded; without a terminal it never does
+    /// Do not ask before later writes are discarded; without a terminal this is required
     #[arg(long, short)]
     yes: bool,
     /// Also evict pods that no controller would replace
@@ -82,10 +82,9 @@ async fn request(client: &Client, bound: &Bound, to: &str, options: &Options) ->
     }
     let taken = status.creation_time.map_or("the snapshot".to_owned(), |time| format!("{:.0}", time.0));
     let question = format!("All that was written to {key} after {taken} will be lost. Roll it back?");
-    if !options.yes && prompt::is_interactive() && !prompt::confirm(&question)? {
-        return Err(Error::new("nothing was changed")
-            .hint(format!("to keep the present data too, first type: keelson volume snapshot {key}")));
-    }
+    let advice =
+        format!("to keep the present data too, first type `keelson volume snapshot {key}`; --yes does not ask");
+    prompt::require_consent(options.yes, &question).map_err(|error| error.hint(advice))?;
     operation::annotate_claim(client, bound, json!({ROLL_BACK_TO: to, OPERATION_FAILURE: null})).await
 }
 

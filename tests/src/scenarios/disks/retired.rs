@@ -83,7 +83,7 @@ pub fn come_back_as_claims() -> Result<()> {
         <[Retired; 1]>::try_from(retired_copies(&server)?).map_err(|all| format!("{all:?}").into())
     })?;
     assert_eq!((snapshot.kind, snapshot.fate), (Kind::Snapshot, Fate::Released));
-    keelson(&format!("volume erase {}", snapshot.id))?;
+    keelson(&format!("volume erase {} --yes", snapshot.id))?;
     assert_eq!(retired_copies(&server)?, []);
     assert_fails(keelson(&format!("volume recover {}", snapshot.id)), "no node that responds has");
 

@@ -180,13 +180,13 @@ pub fn shorten_drains() -> Result<()> {
         cluster.wait_until_says(words, "right (<15s behind)")?;
     }
     assert_says(&agent_metrics(&cluster.server, "right")?, "keelson_volume_standby_lag_seconds{");
-    assert_fails(cluster.keelson("volume failover db --machine-is-off"), "left is healthy");
+    assert_fails(cluster.keelson("volume failover db --machine-is-off --yes"), "left is healthy");
 
     cluster.replicate(LEFT, "in-the-snapshot")?;
     cluster.keelson("volume snapshot db --name=s")?;
     sized::grow(&cluster.server, "log", "300Mi")?;
     cluster.replicate(LEFT, "after-the-growth")?;
-    cluster.keelson("volume rollback db --to=s")?;
+    cluster.keelson("volume rollback db --to=s --yes")?;
     cluster.run_on(LEFT, "grep in-the-snapshot /data/mark")?;
 
     for (words, to) in [("node drain left", RIGHT), ("volume move db", LEFT)] {
@@ -224,10 +224,10 @@ pub fn take_over() -> Result<()> {
     cluster.switch_off(LEFT)?;
     cluster.switch_on(RIGHT)?;
     cluster.fence(LEFT)?;
-    assert_fails(cluster.keelson("volume failover db"), "may still run on left");
+    assert_fails(cluster.keelson("volume failover db --yes"), "may still run on left");
     cluster.delete_pod()?;
     cluster.wait_for_warning("does not know how old")?;
-    assert_says(&cluster.keelson("volume failover db")?, "volume default/log: failed over to right");
+    assert_says(&cluster.keelson("volume failover db --yes")?, "volume default/log: failed over to right");
     cluster.assert_one_instant(RIGHT, "on-both-nodes")?;
     cluster.wait_for_warning("Its data is from 2")?;
 
@@ -278,8 +278,9 @@ pub fn outlast_a_restore() -> Result<()> {
     cluster.keelson("backup $SAFE/before --no-volumes --unencrypted")?;
     let restore =
         |cluster: &Cluster| cluster.keelson("down").and_then(|_| cluster.keelson("restore $SAFE/before --replace"));
-    let fail_over =
-        |cluster: &Cluster| cluster.fence(LEFT).and_then(|()| cluster.keelson("volume failover db --machine-is-off"));
+    let fail_over = |cluster: &Cluster| {
+        cluster.fence(LEFT).and_then(|()| cluster.keelson("volume failover db --machine-is-off --yes"))
+    };
     cluster.switch_off(LEFT)?;
     fail_over(&cluster)?;
     cluster.run_on(RIGHT, "echo newer >/data/mark")?;
@@ -329,7 +330,7 @@ pub fn are_replaced() -> Result<()> {
     left.keelson("down", &["--grace-period=0"])?;
     left.shell(&format!("rm -r {}", images_of(left)))?;
     start(left, "up")?;
-    eventually("the node is known to have lost the data", || cluster.keelson("volume failover db"))?;
+    eventually("the node is known to have lost the data", || cluster.keelson("volume failover db --yes"))?;
     cluster.assert_one_instant(RIGHT, "outlasts-the-disk")?;
     cluster.wait_for_standby("left")?;
 
@@ -358,7 +359,7 @@ pub fn outlast_an_older_disk() -> Result<()> {
     while_stopped("rm -r images && cp -a earlier images")?;
     cluster.wait_until_says("why pvc/db", "older than its standby")?;
     assert_fails(cluster.keelson("volume move db"), "older than its standby");
-    cluster.keelson("volume failover db")?;
+    cluster.keelson("volume failover db --yes")?;
     cluster.assert_one_instant(LEFT, "after-the-copy")?;
     cluster.wait_for_standby("right")?;
 

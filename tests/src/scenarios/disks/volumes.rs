@@ -42,9 +42,11 @@ pub fn never_replaced_by_nothing() -> Result<()> {
 
     let asked = purge_at_a_terminal(&worker, "no\n")?;
     assert!(asked.contains(&format!("{}  (PersistentVolumeClaim default/db)", directory.display())), "{asked}");
-    assert!(asked.contains("pvc-unknown") && asked.contains("nothing was stopped or deleted"), "{asked}");
+    assert!(asked.contains("pvc-unknown") && asked.contains("nothing was changed"), "{asked}");
+    let unasked = worker.keelson("down", &["--purge"]).unwrap_or_else(|error| error.to_string());
+    assert!(unasked.contains("there is no terminal to ask") && unasked.contains(&volume), "{unasked}");
     assert_eq!(in_pod(&server, "db", "cat /data/table")?, "rows");
-    assert!(worker.keelson("down", &["--purge", "--grace-period=0"])?.contains(&volume), "a script is not asked");
+    assert!(worker.keelson("down", &["--purge", "--yes", "--grace-period=0"])?.contains(&volume));
 
     start(&worker, &invitation)?;
     is_reported_lost(&server, &volume)?;

@@ -180,5 +180,5 @@ fn trial(fleet: &Fleet, real: &Machine, machine: &Machine, backup: &str) -> Resu
         Some(json!({ "spec": { "token": token.trim() } })),
     )?;
     assert_ne!(review["status"]["authenticated"], true);
-    machine.keelson("down", &["--purge"]).map(drop)
+    machine.keelson("down", &["--purge", "--yes"]).map(drop)
 }

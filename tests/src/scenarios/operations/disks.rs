@@ -29,7 +29,7 @@ pub fn full_and_free_again() -> Result<()> {
         machine.keelson("restart", &[process])?;
     }
     machine.kubectl("delete namespace doomed --timeout=170s")?;
-    machine.keelson("certs", &["revoke", "--user=ada"])?;
+    machine.keelson("certs", &["revoke", "--user=ada", "--force"])?;
     assert!(write().is_err());
     machine.shell(&format!("mount -o remount,size=1g {disk}"))?;
     eventually("writes go on", write).map(drop)
@@ -42,7 +42,7 @@ pub fn emptied_by_a_purge() -> Result<()> {
     let disks = disks.map(|below| path(&machine, below)).join(" ");
     machine.shell(&format!("for disk in {disks}; do mkdir -p $disk; mount -t tmpfs -o size=1g none $disk; done"))?;
     machine.up()?;
-    machine.keelson("down", &["--purge"])?;
+    machine.keelson("down", &["--purge", "--yes"])?;
     assert_eq!(machine.shell(&format!("for disk in {disks}; do mountpoint -q $disk; find $disk ! -type d; done"))?, "");
     // And it comes up again, though nobody reads what it says.
     let ended = path(&machine, "ended");
@@ -58,7 +58,7 @@ pub fn volumes_outlive_a_purge() -> Result<()> {
     machine.up()?;
     let mounted = path(&machine, "var/lib/keelson/nodes/node-1/agent/mounted");
     machine.shell(&format!("mkdir {mounted}; mount --bind {volume} {mounted}"))?;
-    let purged = machine.keelson("down", &["--purge"]);
+    let purged = machine.keelson("down", &["--purge", "--yes"]);
     assert_eq!(machine.shell(&format!("cat {volume}/file; find {larger} ! -type d"))?, "precious\n");
     purged.map(drop)
 }

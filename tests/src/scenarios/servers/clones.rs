@@ -30,14 +30,14 @@ pub fn stop() -> Result<()> {
         copy(server, clone)?;
         clone.shell(&format!("mkdir -p {}/var/lib/keelson/store/member-1", clone.cluster.root().display()))?;
         refused(clone.keelson("store", &["recover"]), &format!("still runs at {}", server.address));
-        clone.keelson("down", &["--purge"])?;
+        clone.keelson("down", &["--purge", "--yes"])?;
         for original in [&*server, worker] {
             copy(original, clone)?;
             refused(clone.start(&server.invitation("server")?), STOPPED);
             refused(clone.start("up --moved"), &format!("runs at {}", original.address));
             refused(clone.keelson("store", &["recover", "--others-are-gone"]), STOPPED);
             is_stopped(clone)?;
-            clone.keelson("down", &["--purge"])?;
+            clone.keelson("down", &["--purge", "--yes"])?;
         }
         clone.join(server, "worker")?;
         [("node-1", &*server), ("beta", worker), ("gamma", clone)]
@@ -64,7 +64,7 @@ pub fn take_over() -> Result<()> {
         refused(clone.up(), STOPPED);
 
         // While the original is off, only the machine's own ID shows that this is another one.
-        clone.keelson("down", &["--purge"])?;
+        clone.keelson("down", &["--purge", "--yes"])?;
         copy(worker, clone)?;
         clone.shell(&format!(
             r#"echo '{{"machineId":"other","systemUuid":"other"}}' | install -m 600 /dev/stdin {}/machine.json"#,
@@ -99,7 +99,7 @@ pub fn among_servers() -> Result<()> {
         let started = clone.up();
         second.signal("nodeagent", Signal::SIGCONT)?;
         refused(started, &format!("runs at {}", second.address));
-        clone.keelson("down", &["--purge"])?;
+        clone.keelson("down", &["--purge", "--yes"])?;
 
         // A restored server is no clone of the one whose name it has.
         let backup = second.cluster.root().join("all.backup").display().to_string();

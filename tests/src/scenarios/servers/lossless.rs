@@ -71,6 +71,7 @@ fn rollouts_and_drains(fleet: &Fleet, machines: &[Machine; 3], rollouts: usize, 
         other => Err(format!("{other:?}").into()),
     })?;
     refused(server.keelson("node", &["drain", "delta"]), "no node delta");
+    empty_dirs_need_a_flag(server, &pod, &node)?;
     server.kubectl(&format!("uncordon --selector=kubernetes.io/hostname!={node}"))?;
 
     // Any client of the eviction API gets the same by an annotation, even against a budget that allows no disruption.
@@ -95,4 +96,15 @@ fn rollouts_and_drains(fleet: &Fleet, machines: &[Machine; 3], rollouts: usize, 
     let printed = server.keelson("node", &["drain", &only_pod(server)?.1])?;
     assert!(printed.contains("its Deployment has the strategy Recreate"), "{printed}");
     Ok(())
+}
+
+/// A pod with an emptyDir is evicted only on request. It runs the image of `model`.
+fn empty_dirs_need_a_flag(server: &Machine, model: &str, node: &str) -> Result<()> {
+    let image = server.kubectl(&format!("get pod {model} --output=jsonpath={{.spec.containers[0].image}}"))?;
+    let spec = json!({ "spec": { "nodeName": node, "volumes": [{ "name": "scratch", "emptyDir": {} }] } });
+    server.kubectl(&format!("run scratch --image={image} --overrides={spec}"))?;
+    refused(server.keelson("node", &["drain", node, "--force"]), "default/scratch");
+    let accepted = server.keelson("node", &["drain", node, "--force", "--delete-emptydir-data", "--timeout=0"]);
+    refused(accepted, "pods are still on");
+    server.kubectl("delete pod scratch --grace-period=1 --ignore-not-found").map(drop)
 }

@@ -34,7 +34,7 @@ pub fn in_order() -> Result<()> {
         ready()?;
 
         machine.shell("ip netns add foreign")?;
-        machine.keelson("down", &["--purge", "--grace-period=0"])?;
+        machine.keelson("down", &["--purge", "--yes", "--grace-period=0"])?;
         assert_eq!(read()?.matches("hook").count(), 1);
         assert_eq!(machine.shell("nsenter --net=/run/netns/foreign ls /run/netns")?, "foreign\n");
         Ok(())

@@ -261,7 +261,7 @@ fn go_back_in_time(site: &mut Site, victim: usize) -> Result<()> {
 fn take_the_newer_copy(site: &mut Site, _: usize) -> Result<()> {
     eventually("the database runs on the newer copy", || {
         if site.keelson("volumes")?.contains("newer than the volume") {
-            site.keelson("volume failover db")?;
+            site.keelson("volume failover db --yes")?;
         }
         require(!sql(site.server(), "select id from rows")?.contains(ONLY_ON_OLDER_DISK), "it has the older disk's row")
     })

@@ -74,8 +74,7 @@ impl Drain {
         let mut missing = Vec::new();
         let has_empty_dir =
             pod["spec"]["volumes"].as_array().into_iter().flatten().any(|it| it["emptyDir"].is_object());
-        // `keelson node drain` has no such flag.
-        if has_empty_dir && !self.surge && self.delete_emptydir_data != Some(true) {
+        if has_empty_dir && self.delete_emptydir_data != Some(true) {
             missing.push(("--delete-emptydir-data", "it has an emptyDir"));
         }
         if controller.is_none() && self.force != Some(true) {

@@ -8,14 +8,14 @@ use crate::harness::{Result, eventually, require};
 pub fn follow_advice(site: &Site) -> Result<Option<&'static str>> {
     let said = site.why();
     if said.contains("older than its standby") {
-        return site.keelson("volume failover db").map(|_| Some("failover"));
+        return site.keelson("volume failover db --yes").map(|_| Some("failover"));
     }
     if let Some((id, _)) = said.split_once("keelson volume recover ").and_then(|(_, rest)| rest.split_once(';')) {
         let listed = retired_copies(&site.server)?.into_iter().find(|copy| copy.id == id);
         require(listed.is_some_and(|copy| copy.freed_at().is_none()), "the newer copy is not listed as kept")?;
         return recover(site, id).map(|()| Some("recover"));
     }
-    said.contains("has lost writes").then(|| site.keelson("volume accept db").map(|_| "accept")).transpose()
+    said.contains("has lost writes").then(|| site.keelson("volume accept db --yes").map(|_| "accept")).transpose()
 }
 
 /// Gives the pod a retired copy in place of its volume.

@@ -191,7 +191,7 @@ fn fail_over(site: &mut Site, home: usize) -> Result<()> {
     pair(site)?;
     site.replicate_row()?;
     site.switch_off(home)?;
-    site.keelson("volume failover db --machine-is-off")?;
+    site.keelson("volume failover db --machine-is-off --yes")?;
     site.write_row().map(drop)
 }
 
@@ -200,7 +200,7 @@ fn try_damaged_standby(site: &mut Site, home: usize) -> Result<()> {
     let row = site.replicate_row()?;
     site.switch_off(home)?;
     damage_standby(&site.workers[1 - home].0, &row)?;
-    assert_fails(site.keelson("volume failover db --machine-is-off"), "add --accept-damage");
+    assert_fails(site.keelson("volume failover db --machine-is-off --yes"), "add --accept-damage");
     site.switch_on(home)?;
     let search = format!(
         "! grep -qzF {} {}/*/.standby/*/filesystem",
@@ -228,7 +228,7 @@ fn miss_a_rollback(site: &mut Site, home: usize) -> Result<()> {
     eventually("the standby has reported", || {
         site.server.kubectl("get pv --output=yaml").and_then(|all| require(all.contains("lacksRollback"), all))
     })?;
-    assert_fails(site.keelson("volume failover db --machine-is-off"), "from before the last rollback");
+    assert_fails(site.keelson("volume failover db --machine-is-off --yes"), "from before the last rollback");
     site.switch_on(home)
 }
 
@@ -279,7 +279,7 @@ fn start_without_volumes(site: &mut Site, home: usize) -> Result<()> {
         let listed = site.keelson("volumes")?;
         require(listed.contains(" Lost ") || listed.contains(" Outdated "), listed)
     })?;
-    assert_fails(site.keelson("volume accept db"), "nothing was changed");
+    assert_fails(site.keelson("volume accept db --yes"), "nothing was changed");
     restart_after(site, home, "mv volumes $(mktemp -d early.XXX) && mv volumes.late volumes")?;
     eventually("the pod runs again", || site.in_pod("true")).map(drop)
 }

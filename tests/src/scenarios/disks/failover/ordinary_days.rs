@@ -119,7 +119,7 @@ pub fn outlive_a_broken_link() -> Result<()> {
         require(listed.contains("(3m"), listed)
     })?;
     sql(cut_off, INSERT)?;
-    assert_says(&other.keelson("volume", &["failover", "data-db-0"])?, "failed over");
+    assert_says(&other.keelson("volume", &["failover", "data-db-0", "--yes"])?, "failed over");
     require(sql(cut_off, INSERT).is_err(), "the old pod still commits")?;
     eventually("PostgreSQL commits on the other machine", || sql(other, INSERT)).map(drop)
 }
