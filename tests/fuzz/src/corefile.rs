@@ -12,7 +12,8 @@ pub fn run(input: &[u8]) {
         let route = rules.route(name, None);
         assert!(route.rewritten.is_none_or(|name| name.len() <= 254 && name.ends_with('.')));
         if let Source::Servers(servers) = route.source {
-            assert!(!servers.addresses.is_empty() && servers.addresses.iter().all(|server| server.ip() != own));
+            assert!(servers.addresses.iter().all(|server| server.ip() != own));
+            assert!(!servers.addresses.is_empty() || !problems.is_empty(), "a zone fails, and nothing says why");
         }
     }
 }

@@ -39,15 +39,16 @@ fn erase_files(layout: &Layout, cluster: &Cluster) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use keelson_supervisor::cluster::Network;
+    use keelson_supervisor::cluster::{Joined, Network};
 
     use super::*;
 
     #[tokio::test]
     async fn only_a_removed_machine_loses_its_cache_and_none_its_volumes() -> Result<()> {
         let root = tempfile::tempdir().expect("a directory");
-        let (layout, cluster) =
+        let (layout, mut cluster) =
             (Layout::new(root.path()), Cluster::new(1, Network::Host, 1, 0, root.path().join("bin")));
+        cluster.joined = Some(Joined { node: "node-1".to_owned(), api: String::new(), members: None });
         let (key, volume) = (
             layout.offline_cache("node-1").join("tunnel/view.json"),
             layout.node_state("node-1").join("agent/volumes/a"),

@@ -103,7 +103,7 @@ mod tests {
         assert_eq!(missing(plain(), Some("ReplicaSet"), "Pending"), "--delete-emptydir-data");
         assert_eq!(missing(Drain { force: Some(true), ..plain() }, None, "Running"), "--delete-emptydir-data");
         assert_eq!(missing(Drain { delete_emptydir_data: Some(true), ..plain() }, None, "Running"), "--force");
-        assert_eq!(missing(Drain { surge: true, ..plain() }, None, "Running"), "--force");
+        assert_eq!(missing(Drain { surge: true, ..plain() }, None, "Running"), "--delete-emptydir-data --force");
         assert_eq!(missing(plain(), Some("DaemonSet"), "Running"), "");
         let strict = Drain { ignore_daemonsets: Some(false), ..plain() };
         assert_eq!(missing(strict, Some("DaemonSet"), "Running"), "--ignore-daemonsets");
