@@ -40,7 +40,7 @@ pub fn of_every_surviving_store() -> Result<()> {
         until(1, "this server is superseded", || Ok(format!("{:?}", first.keelson("status", &[]))))?;
 
         // A server that was off during the restore brings its revocations when it joins.
-        revoke(second, "dan")?;
+        revoke(second, "dan --force")?;
         second.keelson("down", &[])?;
         forget_copy(second)?;
         first.keelson("down", &[])?;
