@@ -3,6 +3,7 @@
 //! `keelson upgrade` writes these files, and the jobs of a rollout read them too.
 
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use keelson_cli::{Error, Result};
 
@@ -50,11 +51,29 @@ pub fn formats(layout: &Layout, cluster: &Cluster) -> String {
     format!("configuration {}, store {}", cluster.format, store.unwrap_or(0))
 }
 
+/// Returns true if a `keelson` binary, which may be of an earlier release, takes these arguments.
+pub fn knows(keelson: &Path, arguments: &[&str]) -> bool {
+    Command::new(keelson).args(arguments).arg("--help").output().is_ok_and(|output| output.status.success())
+}
+
+/// Returns true if the agent of that `keelson`'s release keeps a filter of strangers, which came together with this command.
+pub fn filters_strangers(keelson: &Path) -> bool {
+    knows(keelson, &["fleet", "defaults"])
+}
+
 /// Fails if a stored format has been raised since the formats were `then`.
 pub fn require_formats(layout: &Layout, cluster: &Cluster, then: &str) -> Result<()> {
     let now = formats(layout, cluster);
     let obstacle = format!("the old binaries cannot read what is stored: its formats were {then} and are {now}");
-    if now == then { Ok(()) } else { Err(only_by_restore(layout, &obstacle)) }
+    let [store_now, store_then] = [&now, then].map(|formats| formats.rsplit(", ").next());
+    // The cluster encrypts its network by itself, which raises the configuration's format to one that earlier releases may know.
+    let knows_network =
+        || cluster.networking.is_encrypted() && knows(&previous(layout, "keelson"), &["up", "--encrypt-network"]);
+    if now == then || store_now == store_then && knows_network() {
+        Ok(())
+    } else {
+        Err(only_by_restore(layout, &obstacle))
+    }
 }
 
 pub fn only_by_restore(layout: &Layout, obstacle: &str) -> Error {

@@ -11,7 +11,7 @@ use keelson_backup::take;
 use keelson_cli::{Error, Result, say};
 use keelson_supervisor::cluster::{COMPONENTS, Cluster, Layout, binary};
 use keelson_supervisor::kept::{
-    BACKUP, FORMATS, RETURNED, UNDER_WAY, formats, last_good, only_by_restore, path_of, previous, programs,
+    BACKUP, FORMATS, RETURNED, UNDER_WAY, formats, knows, last_good, only_by_restore, path_of, previous, programs,
     require_formats, returned_to,
 };
 use keelson_supervisor::plan::{self, Facts, gateway};
@@ -58,17 +58,17 @@ pub async fn keep_old(layout: &Layout, cluster: &Cluster, facts: &Facts) -> Resu
     let (mut old, mut is_changed) = (Vec::new(), false);
     for (name, new) in to_run(cluster) {
         let link = last_good(layout, name);
-        let (file, stamp) = match running(name) {
-            _ if link.exists() => (link.clone(), files::stamp(&link)),
-            Some(record) => (format!("/proc/{}/exe", record.pid).into(), record.binary),
+        let (file, is_same) = match running(name) {
+            _ if link.exists() => (link.clone(), files::stamp(&link) == files::stamp(&new)),
+            Some(record) => (format!("/proc/{}/exe", record.pid).into(), record.runs(&new)),
             None if name == "keelson" => return Ok(()),
             // The earlier release has none, or does without.
             None if name == gateway::NAME => continue,
-            None if name == "cni-bridge" => (layout.state().join("cni/bin").join(name), files::stamp(&new)),
+            None if name == "cni-bridge" => (layout.state().join("cni/bin").join(name), true),
             // One that does not run on this machine only has to be there.
-            None => (new.clone(), files::stamp(&new)),
+            None => (new.clone(), true),
         };
-        is_changed |= stamp != files::stamp(&new);
+        is_changed |= !is_same;
         old.push((name, file));
     }
     if !is_changed {
@@ -136,8 +136,7 @@ fn check_flags(layout: &Layout, cluster: &Cluster) -> Result<()> {
 /// A release that does not read them would serve without their policies, and delete the objects of their manifests.
 fn check_shared_settings(layout: &Layout) -> Result<()> {
     let shared = layout.shared_settings();
-    let knows_them = || Command::new(previous(layout, "keelson")).args(["config", "apply", "--help"]).output();
-    if !shared.exists() || knows_them().is_ok_and(|output| output.status.success()) {
+    if !shared.exists() || knows(&previous(layout, "keelson"), &["config", "apply"]) {
         return Ok(());
     }
     Err(Error::new("the previous version does not read the cluster's shared settings").hint(format!(

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use keelson_cli::{Error, Result};
+use keelson_process::version;
 use nix::libc::{ENOENT, ESRCH};
 use serde::{Deserialize, Serialize};
 
@@ -32,7 +33,7 @@ pub struct Record {
     pub restarts: u32,
     /// Binary and arguments: a process of an older plan is replaced.
     pub command: Vec<String>,
-    /// The [stamp](crate::files::stamp) of the binary's file when it was started.
+    /// The [`origin`] of the binary when it was started.
     #[serde(default, rename = "program")]
     pub binary: Option<String>,
     /// Of its [inputs](crate::plan::Inputs): when they change, it is replaced.
@@ -43,7 +44,7 @@ pub struct Record {
 impl Record {
     /// What is written down before a process is started, so that it is found even if its supervisor dies right then.
     pub fn of_a_start(command: Vec<String>, restarts: u32) -> Self {
-        let binary = command.first().and_then(|binary| files::stamp(Path::new(binary)));
+        let binary = command.first().and_then(|binary| origin(Path::new(binary)));
         Self { started_at: jiff::Timestamp::now().as_second(), restarts, command, binary, ..Self::default() }
     }
 
@@ -53,9 +54,9 @@ impl Record {
         Self { pid, start_time, ..Self::of_a_start(vec!["/proc/self/exe".to_owned()], 0) }
     }
 
-    /// Whether it was started from the file that has this name now.
+    /// Whether it was started from the file that has this name now, and by this release.
     pub fn runs(&self, binary: &Path) -> bool {
-        self.binary == files::stamp(binary)
+        self.binary == origin(binary)
     }
 
     /// Of the last start, whatever has become of it.
@@ -103,6 +104,15 @@ impl Record {
     pub fn is_alive(&self) -> bool {
         start_time(self.pid).is_ok_and(|time| time == Some(self.start_time))
     }
+}
+
+/// Returns the [stamp](files::stamp) of a binary's file, and for one of Keelson's also this release.
+///
+/// A release knows only its own arguments for the components. The job of a rollout runs on while it installs another release, and must
+/// take that one's processes for those of another binary, whose arguments it does not compare.
+fn origin(binary: &Path) -> Option<String> {
+    let stamp = files::stamp(binary)?;
+    Some(if binary.ends_with("containerd") { stamp } else { format!("{stamp} {}", version::text()) })
 }
 
 /// The kernel's start time of a process, or None if all of its threads have ended.
