@@ -4,29 +4,32 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 
 use keelson_objects::meta;
 use keelson_objects::status::StatusError;
-use keelson_objects::storage::{CLAIM_PROTECTION, VOLUME_PROTECTION, directories, kept, loss};
+use keelson_objects::storage::{CLAIM_PROTECTION, VOLUME_PROTECTION, directories, loss, snapshots};
 use keelson_questions::controllers::Question;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::effects::Type;
+use super::losses::{report_scratch, report_snapshot, report_snapshot_data, report_volume};
 use super::world::{End, TIMEOUT, World};
 use super::{configuration, nodes, pods, webhooks};
 use crate::advisers::Adviser;
 use crate::fields::{Fields, FieldsMut};
-use crate::model::non_empty;
-use crate::objects::{CLAIMS, EVENTS, NAMESPACES, Ref, VOLUMES, condition_if, group_and_kind, listed, node_of, phase};
+use crate::objects::{
+    CLAIMS, EVENTS, NAMESPACES, Ref, condition_if, group_and_kind, has_ended, listed, node_of, phase,
+};
 use crate::request_info::RequestInfo;
-use crate::view::{Lookup, Sealed, Sender, View, parsed};
+use crate::view::{Sealed, Sender, View, parsed};
 
 const MAX_OBJECTS: usize = 50_000;
 /// The cluster's own controllers remove them.
-const OWN_FINALIZERS: [&str; 7] = [
+const OWN_FINALIZERS: [&str; 8] = [
     CLAIM_PROTECTION,
     VOLUME_PROTECTION,
     "batch.kubernetes.io/job-tracking",
     "customresourcecleanup.apiextensions.k8s.io",
     directories::FINALIZER,
+    snapshots::FINALIZER,
     "foregroundDeletion",
     "orphan",
 ];
@@ -162,6 +165,7 @@ fn abridged(mut object: Value) -> Value {
     match meta::kind(&object) {
         "Pod" => pods::abridge(&mut object),
         "PersistentVolumeClaim" | "PersistentVolume" | "StatefulSet" | "PriorityClass" => {}
+        "VolumeSnapshot" | "VolumeSnapshotContent" => {}
         _ => {
             object =
                 json!({ "apiVersion": object["apiVersion"], "kind": object["kind"], "metadata": object["metadata"] })
@@ -232,6 +236,9 @@ fn remove(world: &mut World, object: &Value, message: &str) {
         _ => Vec::new(),
     };
     let is_held = !holders.is_empty() || (kind == "PersistentVolume" && phase(object) == "Bound");
+    if (group, kind) == ("", "Pod") && !has_ended(object) {
+        report_scratch(world, object);
+    }
     let node = || view.outline(("", "nodes"), "", node_of(object));
     match kind {
         "Pod" if nodes::belongs_to_node(object) && node().is_some_and(|node| world.is_gone(&node)) => {
@@ -266,6 +273,8 @@ fn remove(world: &mut World, object: &Value, message: &str) {
         ("", "PersistentVolume") if object.sub("spec").text("persistentVolumeReclaimPolicy") == "Delete" => {
             world.report(Type::DataLost, object, "its reclaim policy is Delete");
         }
+        (snapshots::GROUP, "VolumeSnapshot") => report_snapshot(world, object),
+        (snapshots::GROUP, "VolumeSnapshotContent") => report_snapshot_data(world, object, object),
         ("", "ConfigMap" | "Secret" | "ServiceAccount")
         | ("scheduling.k8s.io", "PriorityClass")
         | ("node.k8s.io", "RuntimeClass") => {
@@ -306,24 +315,5 @@ pub fn report_losses(world: &mut World, present: &Value, updated: &Value) {
     for claim in parsed(&claims) {
         world.report(Type::Deleted, &claim, format!("{} has whenScaled: Delete", Ref::of(updated)));
         report_volume(world, &claim);
-    }
-}
-
-fn report_volume(world: &mut World, claim: &Value) {
-    let Some(name) = non_empty(claim.sub("spec").text("volumeName")) else { return };
-    match world.view.get(VOLUMES, "", name) {
-        Lookup::Found(volume) => {
-            let policy = volume.sub("spec").text("persistentVolumeReclaimPolicy");
-            let size = volume.at(&["spec", "capacity"]).text("storage");
-            let mut message = format!("{size} of {}, with the reclaim policy {policy}", Ref::of(claim));
-            if let Some(period) = meta::annotation(&volume, kept::KEEP_DELETED).filter(|_| kept::is_kept(&volume)) {
-                message += &format!("; keelson undelete brings it back for up to {period}");
-            }
-            world.report(if policy == "Retain" { Type::Stays } else { Type::DataLost }, &volume, message);
-        }
-        Lookup::Hidden => {
-            world.report(Type::Warning, claim, "its data goes too, unless its volume has the reclaim policy Retain")
-        }
-        Lookup::Missing => {}
     }
 }

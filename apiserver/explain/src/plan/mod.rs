@@ -8,6 +8,7 @@ mod apply;
 mod configuration;
 mod delete;
 mod effects;
+mod losses;
 mod nodes;
 mod pods;
 mod quorum;

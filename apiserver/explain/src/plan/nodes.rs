@@ -11,6 +11,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::effects::Type;
+use super::losses::{report_ephemeral_claims, report_scratch};
 use super::workloads::owner_of;
 use super::world::{End, TIMEOUT, World};
 use super::{quorum, webhooks};
@@ -18,7 +19,7 @@ use crate::advisers::Adviser;
 use crate::fields::{Fields, FieldsMut};
 use crate::model::{Claim, Object as _, Pod, Volume};
 use crate::objects::{
-    NODES, PODS, Ref, VOLUMES, condition_if, duration, has_ended, is_leaving, is_ready, listed, mentions, node_of,
+    NODES, PODS, Ref, VOLUMES, condition_if, duration, has_ended, is_leaving, is_ready, mentions, node_of,
 };
 use crate::registry::Verb;
 use crate::request::{Body, Request};
@@ -70,6 +71,7 @@ pub fn drain(world: &mut World, Drain { node, surge: surges, pod_selector }: Dra
                 Ok(()) => {
                     world.end_pod(&pod, End::Evicted, "it is evicted");
                     report_scratch(world, &pod);
+                    report_ephemeral_claims(world, &pod);
                     report_unconfirmed(world, &pod);
                 }
                 Err(why) => blocked.push((pod, why.message)),
@@ -172,14 +174,6 @@ fn replace_first(world: &mut World, pods: Vec<Value>, is_requested: bool) -> Res
     }
     free.retain(|pod| !world.is_gone(pod));
     Ok(free)
-}
-
-fn report_scratch(world: &mut World, pod: &Value) {
-    let empty_dirs = pod.sub("spec").items("volumes").iter().filter(|volume| volume.present("emptyDir"));
-    let volumes = listed(empty_dirs.map(|volume| volume.text("name")));
-    if !volumes.is_empty() {
-        world.report_pod(Type::DataLost, pod, "", format!("its emptyDir {volumes}"));
-    }
 }
 
 /// The node stops reporting, and does not come back.

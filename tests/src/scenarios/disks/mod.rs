@@ -35,7 +35,7 @@ use crate::harness::{
 pub(super) use database::Database;
 pub(super) use failover::{cut_off, reconnect};
 
-pub const SCENARIOS: [Scenario<World>; 54] = [
+pub const SCENARIOS: [Scenario<World>; 55] = [
     Scenario::apart("fast-failover", failover::fencing::stops_a_pod_before_it_is_replaced),
     Scenario::apart("fast-failover-paused", failover::fencing::refuses_a_pod_that_outlives_its_lease).slow(),
     Scenario::apart("fast-failover-restarts", failover::fencing::stops_pods_only_without_a_majority).slow(),
@@ -74,6 +74,7 @@ pub const SCENARIOS: [Scenario<World>; 54] = [
     Scenario::apart("sized-block-devices", sized::are_block_devices).slow(),
     Scenario::apart("sized-classes", sized::classes::are_obeyed),
     Scenario::apart("sized-damage", sized::damage::is_shown_and_restored).slow(),
+    Scenario::apart("sized-losses", sized::losses::are_foreseen_and_undone).slow(),
     Scenario::apart("sized-overbooking", sized::room::is_not_overbooked).slow(),
     Scenario::apart("sized-short-disk", sized::room::is_made_in_order).slow(),
     Scenario::apart("retired-copies", retired::come_back_as_claims),

@@ -48,6 +48,9 @@ impl Drain {
                 report.reject(&pod, &format!("{reason}, so the drain is refused without {flag}"));
                 is_refused = true;
             }
+            if self.delete_emptydir_data == Some(true) {
+                report.accept_loss(&pod);
+            }
             if self.force == Some(true) && meta::controller(&pod).is_none() {
                 report.tolerate("NotReplaced", &pod);
             }

@@ -1,4 +1,5 @@
-//! `keelson plan`: what would follow from an action. It takes kubectl's arguments, and fails if something would be stuck.
+//! `keelson plan`: what would follow from an action. It takes kubectl's arguments, and fails if something would be stuck
+//! or lost.
 
 mod apply;
 mod delete;
@@ -13,7 +14,7 @@ use crate::error::Result;
 use crate::remote::{self, Remote};
 
 /// Say what a drain, the loss of a node, a deletion or an apply would lead to, and change nothing. Exits with an error if
-/// something would be stuck
+/// something would be stuck, or if a drain, a deletion or an apply would destroy data
 #[derive(Subcommand)]
 pub enum Action {
     /// What `kubectl drain --ignore-daemonsets` would do
@@ -41,6 +42,7 @@ pub struct Untimed<Options: Args> {
 
 pub async fn plan(options: &remote::Options, action: Action) -> Result<()> {
     let (remote, namespace_flag) = (Remote::connect(options).await?, options.namespace.as_deref());
+    let is_avoidable = !matches!(action, Action::Lose { .. });
     let report = match action {
         Action::Drain(drain) => drain.options.plan(&remote).await?,
         Action::Lose { node } => {
@@ -49,5 +51,5 @@ pub async fn plan(options: &remote::Options, action: Action) -> Result<()> {
         Action::Delete(delete) => delete.options.plan(&remote, namespace_flag).await?,
         Action::Apply(apply) => apply.options.plan(&remote, namespace_flag).await?,
     };
-    report.print(options.output)
+    report.print(options.output, is_avoidable)
 }

@@ -14,6 +14,8 @@ use crate::remote::{Remote, keelson_path};
 
 /// Lines under one heading. `-o json` has all.
 const MAX_LINES: usize = 40;
+/// The field of an effect that says that the user has accepted the loss.
+const ACCEPTED: &str = "accepted";
 const HEADINGS: [(&str, &str); 22] = [
     ("Created", "Created"),
     ("Changed", "Changed"),
@@ -43,6 +45,9 @@ const HEADINGS: [(&str, &str); 22] = [
 #[derive(Default, Deserialize, Serialize)]
 pub struct Report {
     stuck: bool,
+    /// The action would destroy data that no flag has given up.
+    #[serde(default, rename = "losesData")]
+    loses_data: bool,
     effects: Vec<Value>,
     notes: Vec<String>,
     #[serde(flatten)]
@@ -84,12 +89,18 @@ impl Report {
         }
     }
 
+    /// Keeps the loss of a pod's emptyDirs in the report, and lets it fail nothing, because a flag says that the user wants it.
+    pub fn accept_loss(&mut self, pod: &Value) {
+        let losses = self.effects.iter_mut().filter(|it| it["type"] == "DataLost" && it["object"] == reference(pod));
+        losses.for_each(|effect| effect[ACCEPTED] = true.into());
+    }
+
     pub fn note(&mut self, note: &str) {
         self.notes.push(note.to_owned());
     }
 
-    /// Prints the report, and then fails if something would be stuck.
-    pub fn print(mut self, format: Format) -> Result<()> {
+    /// Prints the report, and then fails if something would be stuck, or if data would be lost that the user could keep by not acting.
+    pub fn print(mut self, format: Format, is_avoidable: bool) -> Result<()> {
         self.effects.sort_by_key(|effect| HEADINGS.iter().position(|(r#type, _)| effect["type"] == *r#type));
         let effects: Vec<Effect> = self.effects.iter().map(read).collect::<Result<_>>()?;
         // An object can be stuck for several reasons, while the new pods of a workload share one name.
@@ -97,11 +108,14 @@ impl Report {
         let stuck =
             effects.iter().filter(|it| it.stuck && (seen.insert(&it.object) || it.object.name.ends_with('*'))).count();
         self.stuck = stuck > 0;
+        let losses = self.effects.iter().filter(|it| it["type"] == "DataLost" && it[ACCEPTED] != true).count();
+        self.loses_data = is_avoidable && losses > 0;
         match format {
             Format::Json => output::json(&json!(self))?,
-            Format::Text => output::lines(lines(&effects, &self.notes, stuck == 0))?,
+            Format::Text => output::lines(lines(&effects, &self.notes, stuck == 0 && !self.loses_data))?,
         }
         match stuck {
+            0 if self.loses_data => Err(Error::new("data would be lost; nothing was changed")),
             0 => Ok(()),
             1 => Err(Error::new("1 object would be stuck; nothing was changed")),
             _ => Err(Error::new(format!("{stuck} objects would be stuck; nothing was changed"))),

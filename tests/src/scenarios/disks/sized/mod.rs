@@ -2,6 +2,7 @@
 
 pub mod classes;
 pub mod damage;
+pub mod losses;
 pub mod room;
 
 use serde_json::{Value, json};
