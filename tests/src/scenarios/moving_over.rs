@@ -72,14 +72,20 @@ fn classes(world: &mut World) -> Result<()> {
     // An earlier release's Service has no mark.
     let service = format!("gateway-{}", kubectl.run("get ingressclass public --output=jsonpath={.metadata.uid}")?);
     system.run(&format!("annotate service {service} keelson.dev/exclusive-address-"))?;
-    served_at("public", ["200", "200", "404"])?;
-    served_at("keelson", ["200", "200", "404"])?;
-    until("the warning names the setting", "exclusive-address=true", || kubectl.within("default").run("get events"))?;
-    kubectl.run("annotate ingressclass public keelson.dev/exclusive-address=true")?;
+    until("it is marked", r#"exclusive-address":"true"#, || {
+        system.run(&format!("get service {service} --output=jsonpath={{.metadata.annotations}}"))
+    })?;
     served_at("public", ["404", "200", "404"])?;
 
+    create(&kubectl, &ingress_class("internal", "keelson.dev/gateway", &json!({})))?;
+    kubectl.run("create ingress internal --class=internal --rule=internal.test/*=web:80")?;
+    until("a further class asks for a choice", "may be a private one", || kubectl.run("get events"))?;
+    assert!(get(&node, "internal")?.ends_with("404"), "a class is served at the nodes unasked");
+    kubectl.run("annotate ingressclass internal keelson.dev/exclusive-address=false")?;
+    served_at("internal", ["200", "404", "404"])?;
+
     kubectl.run("delete ingress,deployment --all")?;
-    kubectl.run("delete ingressclass public private")?;
+    kubectl.run("delete ingressclass public private internal")?;
     until_nothing_is_served(&system)?;
     system.run("delete configmap load-balancer-pools").map(drop)
 }

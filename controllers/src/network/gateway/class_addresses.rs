@@ -4,7 +4,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::ObjectReference;
-use keelson_routing::addresses::{Class, service_of};
+use keelson_routing::SERVICE_TYPE;
+use keelson_routing::addresses::{Class, EXCLUSIVE, service_of};
 use keelson_routing::ingress::Ingress;
 use keelson_routing::meta::Problem;
 use keelson_routing::plan::Objects;
@@ -14,15 +15,17 @@ use super::services::Address;
 use super::view::{INGRESS_PORTS, View};
 
 pub struct Classes<'a> {
-    /// Those of ours that have annotations about an address.
+    all: &'a [Arc<Class>],
+    /// Those of ours that have annotations about an address, or lack one.
     classes: Vec<&'a Class>,
     objects: &'a Objects,
 }
 
 impl<'a> Classes<'a> {
     pub fn of(all: &'a [Arc<Class>], objects: &'a Objects) -> Classes<'a> {
-        let annotated = all.iter().map(Arc::as_ref).filter(|class| class.request.is_some() || class.problem.is_some());
-        Classes { classes: annotated.collect(), objects }
+        let needs_care =
+            |class: &&Class| class.request.is_some() || class.problem.is_some() || class.awaits_choice(all);
+        Classes { all, classes: all.iter().map(Arc::as_ref).filter(needs_care).collect(), objects }
     }
 
     pub fn is_empty(&self) -> bool {
@@ -35,7 +38,6 @@ impl<'a> Classes<'a> {
             let request = class.request.as_ref()?;
             Some(Address {
                 owner: &class.meta,
-                kind: "IngressClass",
                 service_type: "LoadBalancer",
                 ports: INGRESS_PORTS.into(),
                 addresses: request.addresses.clone(),
@@ -47,13 +49,13 @@ impl<'a> Classes<'a> {
 
     fn class_of(&self, ingress: &Ingress) -> Option<&'a Class> {
         let uid = &self.objects.class_of(ingress)?.meta.uid;
-        self.classes.iter().copied().find(|class| class.meta.uid == *uid && class.request.is_some())
+        self.classes.iter().copied().find(|class| class.meta.uid == *uid)
     }
 
     /// Returns the only addresses at which the Ingress is served, or `None` if it is served at the nodes' addresses.
     pub fn exclusive_addresses(&self, ingress: &Ingress) -> Option<Vec<IpAddr>> {
         let is_of_node = |address: &IpAddr| self.objects.node_addresses.contains(address);
-        self.class_of(ingress)?.exclusive_addresses(&self.objects.services, is_of_node)
+        self.class_of(ingress)?.exclusive_addresses(self.all, &self.objects.services, is_of_node)
     }
 
     /// Returns the addresses or host names for the Ingress's status, or `None` if those of the nodes belong there.
@@ -69,7 +71,11 @@ impl<'a> Classes<'a> {
     /// Returns why no client outside the cluster reaches the Ingress, if its class lacks its address.
     pub fn address_problem(&self, ingress: &Ingress, view: &View) -> Option<Problem> {
         self.addresses(ingress).filter(Vec::is_empty)?;
-        let class = &self.class_of(ingress)?.meta;
+        let class = self.class_of(ingress)?;
+        if class.request.is_none() {
+            return Some(lacks_choice(class));
+        }
+        let class = &class.meta;
         // The class has only just been annotated.
         let service = view.services.get(NAMESPACE, &service_name(&class.uid))?.metadata.name.as_deref()?;
         let message = format!(
@@ -81,6 +87,19 @@ impl<'a> Classes<'a> {
     }
 
     pub fn problems(&self) -> impl Iterator<Item = (ObjectReference, Problem)> {
-        self.classes.iter().filter_map(|class| Some((class.meta.reference_as("IngressClass"), class.problem.clone()?)))
+        self.classes.iter().filter_map(|class| {
+            let problem =
+                class.problem.clone().or_else(|| class.awaits_choice(self.all).then(|| lacks_choice(class)))?;
+            Some((class.meta.reference_as("IngressClass"), problem))
+        })
     }
+}
+
+fn lacks_choice(class: &Class) -> Problem {
+    let message = format!(
+        "The IngressClass {} has no address, and may be a private one. Annotate it with {SERVICE_TYPE}=LoadBalancer for an address \
+         of its own, or with {EXCLUSIVE}=false to serve it at the nodes' addresses",
+        class.meta.key.name
+    );
+    Problem::new("AddressNotAssigned", message)
 }

@@ -14,7 +14,6 @@ use keelson_routing::{ACME, htpasswd};
 use super::acme;
 use super::class_addresses::Classes;
 use super::secrets::ORDERED;
-use super::services::Address;
 use super::view::{INGRESS_PORTS, View};
 
 const MAX_PROBLEMS_PER_OBJECT: usize = 24;
@@ -53,7 +52,6 @@ impl Told {
     pub fn update(
         &mut self,
         (plan, forwarding, classes): (&Plan, &Forwarding, &Classes<'_>),
-        addresses: &[Address<'_>],
         view: &View,
         certificates: &Certificates<'_>,
         events: &EventRecorder,
@@ -93,7 +91,7 @@ impl Told {
         for (route, conflict) in forwarding.routes.iter().filter_map(|it| Some((&it.route, it.conflict.clone()?))) {
             tell(route.meta.reference_as(route.transport.route_kind()), conflict);
         }
-        for (owner, problem) in classes.problems().chain(addresses.iter().filter_map(|it| it.problem(view))) {
+        for (owner, problem) in classes.problems() {
             tell(owner, problem);
         }
         faults

@@ -172,7 +172,7 @@ impl Controller {
             wanted = [published::secrets(&active.needed.lock(), &view, &state, &reservations), services, slices];
             let has_cert_manager = self.definitions.get("", CERT_MANAGER).is_some();
             let certificates = Certificates { of_acme: &acme.problems, has_cert_manager };
-            faults = active.told.update((&plan, &forwarding, &addressed), &own, &view, &certificates, &self.events);
+            faults = active.told.update((&plan, &forwarding, &addressed), &view, &certificates, &self.events);
         } else {
             memory.active = None;
             round.again = memory.acme.sync(&plan, &view, &stored).again;

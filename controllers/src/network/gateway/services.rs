@@ -2,14 +2,13 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use k8s_openapi::api::core::v1::ObjectReference;
 use keelson_claims::annotations::{ADDRESSES, POOL};
 use keelson_routing::CONTROLLER;
-use keelson_routing::addresses::{EXCLUSIVE, exclusive_setting};
+use keelson_routing::addresses::EXCLUSIVE;
 use keelson_routing::forward::ListenerPort;
-use keelson_routing::meta::{Meta, Problem};
+use keelson_routing::meta::Meta;
 use keelson_routing::plan::Plan;
-use keelson_routing::published::{NAMESPACE, service_name};
+use keelson_routing::published::service_name;
 use serde_json::{Value, json};
 
 use super::published::{Wanted, metadata};
@@ -20,7 +19,6 @@ const MAX_ENDPOINTS: usize = 1000;
 
 pub struct Address<'a> {
     pub owner: &'a Meta,
-    pub kind: &'static str,
     pub service_type: &'static str,
     pub ports: BTreeSet<ListenerPort>,
     /// What it asks of the pools.
@@ -28,31 +26,6 @@ pub struct Address<'a> {
     pub pool: Option<&'a str>,
     /// The owner's annotation [`EXCLUSIVE`].
     pub exclusive: Option<bool>,
-}
-
-impl Address<'_> {
-    /// Returns the mark for its Service. A Service from an earlier release stays without one until its owner has the annotation.
-    fn mark(&self, view: &View) -> Option<bool> {
-        let service = view.services.get(NAMESPACE, &service_name(&self.owner.uid));
-        let is_inherited = service.is_some_and(|service| exclusive_setting(&service.metadata).is_none());
-        self.exclusive.or((!is_inherited).then_some(true))
-    }
-
-    /// Returns the warning for an owner that goes on sharing its address because it did before an upgrade.
-    pub fn problem(&self, view: &View) -> Option<(ObjectReference, Problem)> {
-        let effect = match self.kind {
-            "IngressClass" => {
-                "its Ingresses are served at the nodes' addresses too, and its address serves other classes"
-            }
-            _ => "the other ports of its address serve the routes of the nodes' addresses",
-        };
-        self.mark(view).is_none().then(|| {
-            let message = format!(
-                "As before the upgrade, {effect}. Annotate it with {EXCLUSIVE}=true to end that, or with false to keep it"
-            );
-            (self.owner.reference_as(self.kind), Problem::new("AddressNotExclusive", message))
-        })
-    }
 }
 
 pub fn of_gateways(plan: &Plan) -> impl Iterator<Item = Address<'_>> {
@@ -64,7 +37,7 @@ pub fn of_gateways(plan: &Plan) -> impl Iterator<Item = Address<'_>> {
             let asked = Vec::from_iter(gateway.addresses.iter().map(ToString::to_string)).join(",");
             let addresses = Some(asked).filter(|list| !list.is_empty());
             let (owner, exclusive) = (&gateway.meta, gateway.exclusive);
-            Address { owner, kind: "Gateway", service_type, ports: BTreeSet::new(), addresses, pool: None, exclusive }
+            Address { owner, service_type, ports: BTreeSet::new(), addresses, pool: None, exclusive }
         });
         // The Gateway keeps its address while it waits for a port. A ListenerSet adds no port that is not served.
         let listeners = gateway.listeners.iter().zip(&report.listeners);
@@ -97,8 +70,8 @@ pub fn wanted(all: &[Address<'_>], view: &View) -> [Wanted; 2] {
             families.push((format!("{name}-{}", if is_ipv6 { "ipv4" } else { "ipv6" }), !is_ipv6));
         }
         let mut service = json!({ "metadata": metadata, "spec": spec });
-        let mark = address.mark(view).map(|mark| mark.to_string());
-        for (key, value) in [(ADDRESSES[0], addresses.as_deref()), (POOL[0], *pool), (EXCLUSIVE, mark.as_deref())] {
+        let mark = address.exclusive.unwrap_or(true).to_string();
+        for (key, value) in [(ADDRESSES[0], addresses.as_deref()), (POOL[0], *pool), (EXCLUSIVE, Some(mark.as_str()))] {
             service["metadata"]["annotations"][key] = json!(value);
         }
         services.insert(name.clone(), service);

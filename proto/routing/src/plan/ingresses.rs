@@ -24,7 +24,8 @@ pub(super) fn add<'a>(
 ) -> Vec<(Site, Vec<&'a Ingress>)> {
     let exclusive: HashMap<&str, Vec<Option<IpAddr>>> = (classes.iter())
         .filter_map(|class| {
-            let own = class.exclusive_addresses(&objects.services, |it| objects.node_addresses.contains(it))?;
+            let own =
+                class.exclusive_addresses(classes, &objects.services, |it| objects.node_addresses.contains(it))?;
             Some((&*class.meta.key.name, own.into_iter().map(Some).collect()))
         })
         .collect();

@@ -42,7 +42,7 @@ causes! {
     PortTaken(event: Option<String>) [NoUndo]: ("{}", unserved(this, event, "the gateway cannot open port 80 or 443")),
         "an administrator sees what has the port in the Node's annotation keelson.dev/gateway-ports";
     ClassWithoutAddress(event: String) as NoAddress [NoUndo]: ("{}", unserved(this, &None, event)),
-        "an administrator adds addresses in the ConfigMap kube-system/load-balancer-pools";
+        "an administrator annotates the class, or adds addresses in the ConfigMap kube-system/load-balancer-pools";
     OrderFailed(event: Option<String>) as NoCertificate: ("{}", unserved(this, event, "ACME has not issued or renewed a certificate")),
         "remove that obstacle, and the order is repeated by itself. An edit of the ConfigMap kube-system/keelson-acme repeats it at once";
     NoCertificate(event: Option<String>): ("{}", unserved(this, event, "a host has no usable certificate")),
