@@ -18,11 +18,11 @@ const DEFAULT_PERIOD: Duration = Duration::from_secs(24 * 3600);
 
 /// Returns for how long a new volume is kept after its claim. A generic ephemeral volume is not kept, since it is meant to go with
 /// its pod.
-pub fn period(claim: &PersistentVolumeClaim, class: &StorageClass) -> Duration {
+pub fn period(claim: &PersistentVolumeClaim, class: Option<&StorageClass>) -> Duration {
     let is_ephemeral =
         claim.metadata.owner_references.iter().flatten().any(|it| it.kind == "Pod" && it.controller == Some(true));
     let of_claim = if is_ephemeral { Some(Duration::ZERO) } else { kept::period_in(&claim.metadata.annotations) };
-    let of_class = kept::period_in(&class.metadata.annotations).unwrap_or(DEFAULT_PERIOD);
+    let of_class = class.and_then(|class| kept::period_in(&class.metadata.annotations)).unwrap_or(DEFAULT_PERIOD);
     of_class.min(of_claim.unwrap_or(of_class))
 }
 
@@ -70,8 +70,10 @@ mod tests {
             (keeping("2h"), of_pod.clone(), 0),
             (json!({}), of_pod, 0),
         ] {
-            let given =
-                period(&object(json!({"metadata": claim})), &object(json!({"metadata": class, "provisioner": "a"})));
+            let given = period(
+                &object(json!({"metadata": claim})),
+                Some(&object(json!({"metadata": class, "provisioner": "a"}))),
+            );
             assert_eq!(given, HOUR * hours, "{class} {claim}");
         }
     }

@@ -118,7 +118,9 @@ impl Provisioner {
 
     /// Gives a volume the size and the period that its claim asks for.
     async fn adapt(&self, claim: &PersistentVolumeClaim, volume: &PersistentVolume) -> Result<(), Error> {
-        let present = kept::period_in(&volume.metadata.annotations).unwrap_or_default();
+        let Some(present) = kept::period_in(&volume.metadata.annotations) else {
+            return self.start_keeping(claim, volume).await;
+        };
         if let Some(shorter) = kept::period_in(&claim.metadata.annotations).filter(|asked| *asked < present) {
             let metadata = json!({"uid": volume.metadata.uid, "annotations": {KEEP_DELETED: durations::text(shorter)}});
             self.client
@@ -131,6 +133,17 @@ impl Provisioner {
             None if wants_more(claim) => self.grow(claim, volume).await,
             None => Ok(()),
         }
+    }
+
+    /// Gives a volume that names no period the one that a new volume would get.
+    async fn start_keeping(&self, claim: &PersistentVolumeClaim, volume: &PersistentVolume) -> Result<(), Error> {
+        let period = durations::text(keeping::period(claim, self.class_of(claim).as_deref()));
+        let owner = kept::owner(meta::uid(&self.namespace_of(claim).await?.metadata));
+        let annotations = json!({KEEP_DELETED: period, OWNER: owner});
+        let metadata = json!({"resourceVersion": volume.metadata.resource_version, "annotations": annotations});
+        let patch = Patch::Merge(json!({"metadata": metadata}));
+        self.client.all::<PersistentVolume>().patch(meta::name(&volume.metadata), &patch).await?;
+        Ok(())
     }
 
     async fn adapt_image(&self, claim: &PersistentVolumeClaim, volume: &PersistentVolume) -> Result<(), Error> {

@@ -152,7 +152,7 @@ impl Provisioner {
                 return Ok(());
             }
         };
-        let period = keeping::period(claim, class);
+        let period = keeping::period(claim, Some(class));
         let owner = kept::owner(meta::uid(&self.namespace_of(claim).await?.metadata));
         let annotations = volume.metadata.annotations.get_or_insert_default();
         annotations.extend([(KEEP_DELETED.to_owned(), durations::text(period)), (OWNER.to_owned(), owner)]);

@@ -22,6 +22,11 @@ pub fn come_back_with_their_data() -> Result<()> {
     create(&server, "pods", &pod("db", &site.push("1")?, "node-1"))?;
     eventually("the pod writes", || in_pod(&server, "db", "echo rows >/data/table"))?;
     let volume = bound(&server, "default")?;
+    // A volume of an early release names neither a period nor an owner.
+    server.kubectl(&format!("annotate pv {volume} keelson.dev/keep-deleted- keelson.dev/owner-"))?;
+    server.kubectl(&format!(
+        r"wait pv {volume} --for=jsonpath={{.metadata.annotations.keelson\.dev/keep-deleted}} --timeout=120s"
+    ))?;
     server.kubectl("create rolebinding ann --clusterrole=admin --user=ann")?;
     server.kubectl("delete pod/db pvc/db")?;
     wait_for_phase(&server, &format!("pv/{volume}"), "Released")?;

@@ -260,10 +260,11 @@ fn undo_moves(site: &mut Site, home: usize) -> Result<()> {
 fn delete_and_restore(site: &mut Site) -> Result<()> {
     let name = volume(&site.server)?["metadata"]["name"].take();
     let name = name.as_str().ok_or("the volume has no name")?;
-    site.server.kubectl(&format!("annotate pv {name} keelson.dev/keep-deleted-"))?;
     site.back_up("")?;
     site.write_row()?;
     delete_claim(site)?;
+    site.server.kubectl(&format!("wait pv {name} --for=jsonpath={{.status.phase}}=Released --timeout=120s"))?;
+    site.server.kubectl(&format!("annotate pv {name} keelson.dev/keep-deleted-"))?;
     site.server.kubectl(&format!("wait pv {name} --for=delete --timeout=120s"))?;
     restore(site, site.backups - 1)
 }
