@@ -38,6 +38,8 @@ pub struct Host<'a> {
     pub allocatable: &'a BTreeMap<String, Quantity>,
     /// See [`has_apparmor`].
     pub apparmor: bool,
+    /// See [`enforces_selinux`].
+    pub selinux: bool,
     /// Beside the safe ones.
     pub sysctls: &'a [String],
 }
@@ -52,6 +54,7 @@ pub fn rejection(pod: &Pod, host: Host<'_>, others: &[Arc<Pod>]) -> Option<Reaso
         .or_else(|| placement::taken_ports(pod, others))
         .or_else(|| host.node.and_then(|node| placement::repelled(pod, node)))
         .or_else(|| unenforceable_apparmor(pod, host))
+        .or_else(|| unenforceable_selinux(pod, host))
 }
 
 /// The verdict on a pod that was refused.
@@ -80,6 +83,10 @@ pub fn ended_elsewhere(pod: &Pod) -> Option<PodVerdict> {
 pub fn has_apparmor() -> bool {
     let enabled = std::fs::read_to_string("/sys/module/apparmor/parameters/enabled");
     Path::new("/sys/kernel/security/apparmor").exists() && enabled.is_ok_and(|enabled| enabled.starts_with('Y'))
+}
+
+pub fn enforces_selinux() -> bool {
+    std::fs::read_to_string("/sys/fs/selinux/enforce").is_ok_and(|mode| mode.trim() == "1")
 }
 
 /// Upstream reads the pod's own label here; a nodeSelector for another system is a matter of node affinity.
@@ -114,6 +121,21 @@ fn unenforceable_apparmor(pod: &Pod, host: Host<'_>) -> Option<Reason> {
     });
     (confined && !host.apparmor)
         .then(|| Reason::new("AppArmor", "Cannot enforce AppArmor: AppArmor is not enabled on the host"))
+}
+
+/// Containers get no SELinux labels, so one that asks for a label would run less confined than upstream runs it. A privileged container
+/// and the type `spc_t` are unconfined there too.
+fn unenforceable_selinux(pod: &Pod, host: Host<'_>) -> Option<Reason> {
+    let of_pod = spec::spec(pod).security_context.as_ref().and_then(|context| context.se_linux_options.as_ref());
+    let asks_for_label = spec::all_containers(pod).any(|(container, _)| {
+        let own = container.security_context.as_ref();
+        let Some(label) = own.and_then(|own| own.se_linux_options.as_ref()).or(of_pod) else { return false };
+        let is_unconfined = own.and_then(|own| own.privileged) == Some(true) || label.type_.as_deref() == Some("spc_t");
+        let parts = [&label.user, &label.role, &label.type_, &label.level];
+        !is_unconfined && parts.into_iter().flatten().any(|part| !part.is_empty())
+    });
+    let message = "Cannot enforce seLinuxOptions: Keelson gives containers no SELinux labels. Remove them from the pod";
+    (host.selinux && asks_for_label).then(|| Reason::new("SELinux", message))
 }
 
 // Its name in earlier releases.

@@ -348,6 +348,7 @@ impl Dispatcher {
             node,
             allocatable: &facts.allocatable,
             apparmor: self.apparmor,
+            selinux: admission::enforces_selinux(),
             sysctls: &facts.unsafe_sysctls,
         };
         let known = self.nodes.get("", &facts.name).map(|node| self.without_devices(node));

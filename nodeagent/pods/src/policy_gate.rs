@@ -1,6 +1,7 @@
 //! A pod's containers start when the rules of the NetworkPolicies that select it are in force: the node's proxy says so.
 //!
 //! It is asked on a socket that is there while the cluster has policies, so without any a pod costs one look for a file.
+//! The agent watches the policies too, because a proxy that is stalled does not learn of the first one.
 //! While the proxy is away though there are policies, no container starts. What the kernel holds of running pods stays in force.
 
 use std::io;
@@ -8,6 +9,10 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use k8s_openapi::api::networking::v1::NetworkPolicy;
+use keelson_client::Client;
+use keelson_client::informer::{Informer, InformerOptions};
+use keelson_process::Shutdown;
 use nodeagent_runtime::PodIdentity;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
@@ -20,12 +25,23 @@ const RETRY: Duration = Duration::from_millis(50);
 pub struct PolicyGate {
     socket: PathBuf,
     timeout: Duration,
+    policies: Option<Informer<NetworkPolicy>>,
 }
 
 impl PolicyGate {
     /// The proxy's directory lies in the agent's.
     pub fn new(runtime_dir: &Path) -> PolicyGate {
-        PolicyGate { socket: runtime_dir.join("proxy/policies.sock"), timeout: TIMEOUT }
+        PolicyGate { socket: runtime_dir.join("proxy/policies.sock"), timeout: TIMEOUT, policies: None }
+    }
+
+    /// Lets the gate know by itself which namespaces have policies.
+    pub fn watching(self, client: &Client, shutdown: &Shutdown) -> PolicyGate {
+        let without_rules = InformerOptions::default().transform(|policy: &mut NetworkPolicy| policy.spec = None);
+        PolicyGate { policies: Some(Informer::start(client, without_rules, shutdown)), ..self }
+    }
+
+    pub(crate) fn knows_policies_in(&self, namespace: &str) -> bool {
+        self.policies.as_ref().is_some_and(|policies| policies.store().namespace(namespace).next().is_some())
     }
 
     /// Returns true if the proxy says in time that the pod's rules are in force.
@@ -34,14 +50,14 @@ impl PolicyGate {
         addresses.iter().for_each(|address| request.push_str(&format!(" {address}")));
         request.push('\n');
         let asking = async {
-            while !self.gets_response(&request).await {
+            while !self.gets_response(&request, &pod.namespace).await {
                 sleep(RETRY).await;
             }
         };
         timeout(self.timeout, asking).await.is_ok()
     }
 
-    async fn gets_response(&self, request: &str) -> bool {
+    async fn gets_response(&self, request: &str, namespace: &str) -> bool {
         let response = async {
             let mut stream = UnixStream::connect(&self.socket).await?;
             stream.write_all(request.as_bytes()).await?;
@@ -49,8 +65,9 @@ impl PolicyGate {
             stream.read_to_string(&mut response).await?;
             Ok::<bool, io::Error>(response == "ready\n")
         };
-        // Without a socket there are no policies.
-        response.await.unwrap_or_else(|error| error.kind() == io::ErrorKind::NotFound)
+        // Without a socket, the proxy knows no policy. It has left the other file unless it is told to enforce none.
+        let is_behind = || self.knows_policies_in(namespace) && self.socket.with_extension("idle").exists();
+        response.await.unwrap_or_else(|error| error.kind() == io::ErrorKind::NotFound && !is_behind())
     }
 }
 

@@ -14,7 +14,7 @@ pub fn merged(pod: &Pod, container: &Container) -> Security {
     security::merged_with(
         pod,
         container,
-        Defaults { seccomp_profiles: Path::new("/var/lib/kubelet/seccomp"), seccomp: false },
+        Defaults { seccomp_profiles: Path::new("/var/lib/kubelet/seccomp"), seccomp: false, apparmor: false },
     )
 }
 

@@ -17,6 +17,13 @@ pub struct Defaults<'a> {
     pub seccomp_profiles: &'a Path,
     /// Containers that ask for nothing are held to `RuntimeDefault`.
     pub seccomp: bool,
+    /// The same for AppArmor.
+    pub apparmor: bool,
+}
+
+/// Returns true where containerd's CRI gives containers its default profile: the kernel enforces AppArmor, and the parser is installed.
+pub fn can_load_apparmor_profiles() -> bool {
+    crate::admission::has_apparmor() && Path::new("/sbin/apparmor_parser").exists()
 }
 
 pub fn merged_with(pod: &Pod, container: &Container, defaults: Defaults<'_>) -> Security {
@@ -38,7 +45,10 @@ pub fn merged_with(pod: &Pod, container: &Container, defaults: Defaults<'_>) -> 
         unmasked_proc: own.proc_mount.as_deref() == Some("Unmasked"),
         strict_groups: of_pod.supplemental_groups_policy.as_deref() == Some("Strict"),
         seccomp: seccomp(own.seccomp_profile.or(of_pod.seccomp_profile), defaults),
-        apparmor: apparmor(own.app_armor_profile.or(of_pod.app_armor_profile)),
+        apparmor: apparmor(
+            own.app_armor_profile.or_else(|| annotated_unconfined(pod, container)).or(of_pod.app_armor_profile),
+            defaults,
+        ),
     }
 }
 
@@ -72,13 +82,20 @@ fn seccomp(profile: Option<SeccompProfile>, defaults: Defaults<'_>) -> Seccomp {
     }
 }
 
-/// Only what is asked for: that a node has AppArmor changes nothing for other pods.
-fn apparmor(profile: Option<AppArmorProfile>) -> AppArmor {
+fn apparmor(profile: Option<AppArmorProfile>, defaults: Defaults<'_>) -> AppArmor {
     match profile.map(|profile| (profile.type_, profile.localhost_profile)) {
+        None if defaults.apparmor => AppArmor::RuntimeDefault,
         Some((kind, _)) if kind == "RuntimeDefault" => AppArmor::RuntimeDefault,
         Some((kind, Some(name))) if kind == "Localhost" => AppArmor::Localhost(name),
         _ => AppArmor::Unconfined,
     }
+}
+
+/// Reads the annotation that older manifests have in place of the field. The API server converts it, but does not see a static pod.
+fn annotated_unconfined(pod: &Pod, container: &Container) -> Option<AppArmorProfile> {
+    let key = format!("container.apparmor.security.beta.kubernetes.io/{}", container.name);
+    let is_unconfined = spec::is_static(pod) && keelson_client::annotation(&pod.metadata, &key) == Some("unconfined");
+    is_unconfined.then(|| AppArmorProfile { type_: "Unconfined".to_owned(), localhost_profile: None })
 }
 
 #[cfg(test)]
@@ -98,7 +115,7 @@ mod tests {
         }}))
         .expect("a pod");
         let containers = spec::app_containers(&pod);
-        let defaults = Defaults { seccomp_profiles: Path::new("/profiles"), seccomp: false };
+        let defaults = Defaults { seccomp_profiles: Path::new("/profiles"), seccomp: false, apparmor: false };
         let a = merged_with(&pod, &containers[0], defaults);
         assert_eq!((a.run_as_user, a.run_as_non_root, a.supplemental_groups), (Some(2000), false, vec![5, 7]));
         assert_eq!((a.capabilities_add, a.capabilities_drop), (vec!["NET_ADMIN".to_owned()], vec!["ALL".to_owned()]));
@@ -107,6 +124,20 @@ mod tests {
         assert_eq!((a.seccomp, b.seccomp), (Seccomp::Localhost("/profiles/own.json".into()), Seccomp::RuntimeDefault));
         assert_eq!(seccomp(None, defaults), Seccomp::Unconfined);
         assert_eq!(seccomp(None, Defaults { seccomp: true, ..defaults }), Seccomp::RuntimeDefault);
+    }
+
+    #[test]
+    fn a_container_that_names_no_apparmor_profile_gets_the_default_where_that_can_be_loaded() {
+        let unconfined = json!({"appArmorProfile": {"type": "Unconfined"}});
+        for (context, can_load, expected) in [
+            (json!({}), true, AppArmor::RuntimeDefault),
+            (json!({}), false, AppArmor::Unconfined),
+            (unconfined, true, AppArmor::Unconfined),
+        ] {
+            let pod = crate::fixtures::pod(json!({"securityContext": context, "containers": [{"name": "a"}]}));
+            let defaults = Defaults { seccomp_profiles: Path::new("/"), seccomp: false, apparmor: can_load };
+            assert_eq!(merged_with(&pod, &spec::app_containers(&pod)[0], defaults).apparmor, expected);
+        }
     }
 
     #[test]

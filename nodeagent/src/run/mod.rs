@@ -134,7 +134,7 @@ fn create_context(
         references: References::new(client.clone(), shutdown.clone()),
         tokens,
         services: Informer::start(&client, InformerOptions::default(), shutdown),
-        policy_gate: PolicyGate::new(&options.runtime_dir),
+        policy_gate: PolicyGate::new(&options.runtime_dir).watching(&client, shutdown),
         probes: Tally::default(),
         node: facts,
         pressure,

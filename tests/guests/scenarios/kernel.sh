@@ -34,9 +34,9 @@ prints '[1-9]*' cgroup_file burstable memory.swap.peak
 prints '*noswap*' in_pod burstable 'grep serviceaccount /proc/mounts'
 prints '107*' field node/blue .status.nodeInfo.swap.capacity
 
-step "AppArmor's default profile confines a pod, and lets its processes signal each other, under runc and crun"
+step "AppArmor's default profile confines a pod that names none, and lets its processes signal each other, under runc and crun"
 kubectl create --filename=- <<<'{apiVersion: node.k8s.io/v1, kind: RuntimeClass, metadata: {name: crun}, handler: crun}'
-confined='securityContext: {allowPrivilegeEscalation: false, appArmorProfile: {type: RuntimeDefault}}'
+confined='securityContext: {allowPrivilegeEscalation: false}'
 pod runc blue '' "$confined"
 pod crun blue 'runtimeClassName: crun' "$confined"
 await_pods runc crun

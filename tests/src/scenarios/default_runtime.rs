@@ -1,5 +1,6 @@
 //! A node whose default runtime becomes crun.
 
+use nix::mount::{MsFlags, mount, umount};
 use serde_json::json;
 
 use super::pods::{create, event, idle, phase, shell};
@@ -43,6 +44,11 @@ fn story(world: &World) -> Result<()> {
     spec["containers"][0]["readinessProbe"] = probe(confined);
     spec["containers"][0]["livenessProbe"] = probe("! mv /dev/shm/fail /dev/shm/failed");
     spec["containers"][0]["livenessProbe"]["failureThreshold"] = 1.into();
+    let restricted = world.cluster.root().join("restricted");
+    std::fs::create_dir(&restricted)?;
+    mount(Some("none"), &restricted, Some("tmpfs"), MsFlags::MS_NOEXEC, None::<&str>)?;
+    spec["volumes"] = json!([{ "name": "host", "hostPath": { "path": restricted } }]);
+    spec["containers"][0]["volumeMounts"] = json!([{ "name": "host", "mountPath": "/host-rw" }, { "name": "host", "mountPath": "/host-ro", "readOnly": true }]);
     create(&kubectl, "late", spec)?;
     event(&kubectl, "late", "FailedCreatePodSandBox", r#"no runtime for "absent""#)?;
 
@@ -52,6 +58,8 @@ fn story(world: &World) -> Result<()> {
     assert_eq!(shell(&kubectl, "early", "hostname")?, "early");
     let shared_memory = shell(&kubectl, "late", "grep /dev/shm /proc/mounts")?;
     assert!(shared_memory.contains("rw,nosuid,nodev,noexec"), "{shared_memory}");
+    let of_host = shell(&kubectl, "late", "grep /host-r /proc/mounts")?;
+    assert_eq!(of_host.matches("noexec").count(), 2, "{of_host}");
 
     shell(&kubectl, "late", "touch /dev/shm/fail")?;
     event(&kubectl, "late", "Killing", "liveness")?;
@@ -61,5 +69,6 @@ fn story(world: &World) -> Result<()> {
         if seen == "1 late failed" { Ok(()) } else { Err(seen.into()) }
     })?;
     kubectl.run("delete pod early late")?;
+    umount(&restricted)?;
     eventually("crun has no container left", || if of_crun() == 0 { Ok(()) } else { Err("it has one".into()) })
 }

@@ -45,12 +45,15 @@ fn a_kubeconfig_is_private(server: &Machine) -> Result<()> {
 fn a_pod_waits_for_its_policies(server: &Machine, worker: &Machine) -> Result<()> {
     let policy = json!({ "apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": { "name": "closed" },
         "spec": { "podSelector": {}, "policyTypes": ["Ingress"] } });
-    create(server, &policy)?;
     run_pod(server, "first")?;
-    let gate = format!("test -S {}/run/keelson/*/proxy/policies.sock", worker.cluster.root().display());
-    eventually("the proxy knows the policy", || worker.shell(&gate))?;
+    let runtime = format!("{}/run/keelson/beta", worker.cluster.root().display());
+    eventually("the proxy knows that there is no policy", || {
+        worker.shell(&format!("test ! -e {runtime}/proxy/policies.sock"))
+    })?;
 
+    // The proxy misses the cluster's first one.
     worker.suspend("nodeproxy")?;
+    create(server, &policy)?;
     create(server, &pod("second"))?;
     let events = "get events --field-selector=involvedObject.name=second --output=jsonpath={..reason}";
     until(1, "WaitingForNetworkPolicy", || server.kubectl(events))?;

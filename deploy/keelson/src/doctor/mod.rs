@@ -267,7 +267,7 @@ fn selinux() -> Outcome {
     match std::fs::read_to_string("/sys/fs/selinux/enforce").is_ok_and(|mode| mode.trim() == "1") {
         true => warn(
             "it is enforcing, and Keelson gives containers and volumes no labels",
-            "do not rely on seLinuxOptions; if pods are denied access, run `setenforce 0`",
+            "pods with seLinuxOptions are rejected; if pods are denied access, run `setenforce 0`",
         ),
         false => pass("it is not enforcing"),
     }

@@ -82,7 +82,7 @@ mod tests {
             pod("vital", "Burstable", CRITICAL, "1"),
         ];
         let allocatable = serde_json::from_value(json!({"cpu": "8", "pods": "5"})).expect("amounts");
-        let host = Host { node: None, allocatable: &allocatable, apparmor: false, sysctls: &[] };
+        let host = Host { node: None, allocatable: &allocatable, apparmor: false, selinux: false, sysctls: &[] };
         for (priority, cpu, ended) in [
             (CRITICAL, "0", Some("idle")),
             (CRITICAL, "1", Some("small")),

@@ -37,7 +37,7 @@ fn asking(requests: Value) -> Value {
 /// `reason: message`, or nothing for a pod that may run.
 fn admit(pod: &Pod, node: Option<&Node>, others: &[Pod]) -> String {
     let others: Vec<Arc<Pod>> = others.iter().cloned().map(Arc::new).collect();
-    let host = Host { node, allocatable: &allocatable(), apparmor: false, sysctls: &[] };
+    let host = Host { node, allocatable: &allocatable(), apparmor: false, selinux: false, sysctls: &[] };
     rejection(pod, host, &others)
         .map(|rejection| format!("{}: {}", rejection.reason, rejection.message))
         .unwrap_or_default()
@@ -225,5 +225,23 @@ fn a_rejection_becomes_a_verdict() {
     for (phase, ended) in [("Pending", false), ("Running", false), ("Succeeded", true), ("Failed", true)] {
         pod.status = serde_json::from_value(json!({"phase": phase})).expect("a status");
         assert_eq!(ended_elsewhere(&pod).is_some_and(|verdict| verdict.refused), ended, "{phase}");
+    }
+}
+
+#[test]
+fn a_host_that_enforces_selinux_rejects_a_pod_that_asks_for_a_label() {
+    let level = json!({"seLinuxOptions": {"level": "s0:c1,c2"}});
+    for (of_pod, own, selinux, is_rejected) in [
+        (level.clone(), json!({}), true, true),
+        (json!({}), level.clone(), true, true),
+        (level.clone(), json!({}), false, false),
+        (level, json!({"privileged": true}), true, false),
+        (json!({}), json!({"seLinuxOptions": {}}), true, false),
+        (json!({"seLinuxOptions": {"type": "spc_t"}}), json!({}), true, false),
+    ] {
+        let pod = pod(json!({"securityContext": of_pod, "containers": [{"name": "a", "securityContext": own}]}));
+        let host = Host { node: None, allocatable: &allocatable(), apparmor: false, selinux, sysctls: &[] };
+        let reason = rejection(&pod, host, &[]).map(|rejection| rejection.reason);
+        assert_eq!(reason.as_deref(), is_rejected.then_some("SELinux"), "{of_pod} {own}");
     }
 }

@@ -28,6 +28,7 @@ impl Dispatcher {
             node: node.as_deref(),
             allocatable: &facts.allocatable,
             apparmor: self.apparmor,
+            selinux: admission::enforces_selinux(),
             sysctls: &facts.unsafe_sysctls,
         };
         let forbidden = self.forbidden_resize(&allocation::applied(pod, &entry.allocation), pod);

@@ -63,14 +63,17 @@ impl Job {
 
     /// Fails, with an event, unless the node's proxy confirms that the pod's NetworkPolicies are in force.
     ///
-    /// A static pod must run without an API server, and so without a proxy that knows any policy. Its first containers only give the
-    /// proxy some time.
+    /// A static pod must run without an API server, and so without a proxy that knows any policy. It waits only if the agent
+    /// knows of one in its namespace, and never for a restart of its containers.
     async fn wait_for_policies(&self, sandbox: &Sandbox, attempt: u32) -> Result<(), Failure> {
         let is_static = spec::is_static(&self.pod);
         if sandbox.host_network || (is_static && attempt > 0) {
             return Ok(());
         }
-        if self.context.policy_gate.confirms(&sandbox.pod, &sandbox.ips).await || is_static {
+        let gate = &self.context.policy_gate;
+        if gate.confirms(&sandbox.pod, &sandbox.ips).await
+            || is_static && !gate.knows_policies_in(&sandbox.pod.namespace)
+        {
             return Ok(());
         }
         const REASON: &str = "WaitingForNetworkPolicy";
@@ -233,8 +236,11 @@ impl Job {
             words.iter().flatten().map(|word| budget.expand(word, |name| values.get(name).copied())).collect()
         };
         let (command, args) = (expand(&container.command)?, expand(&container.args)?);
-        let defaults =
-            security::Defaults { seccomp_profiles: &node.root_dir.join("seccomp"), seccomp: node.seccomp_default };
+        let defaults = security::Defaults {
+            seccomp_profiles: &node.root_dir.join("seccomp"),
+            seccomp: node.seccomp_default,
+            apparmor: security::can_load_apparmor_profiles(),
+        };
         let asked = container.image.as_deref().unwrap_or_default();
         let fallback = container.termination_message_policy.as_deref() == Some("FallbackToLogsOnError");
         Ok(ContainerSpec {

@@ -1,7 +1,8 @@
 //! Where the node's agent asks before it starts a pod's containers: the response says that the pod's rules are in force.
 //!
 //! One line on a socket in the file system, `NAMESPACE/NAME UID ADDRESS…`, gets another in response, `ready`. The socket is
-//! there while there are policies, and while it is not known whether there are any: who finds none need not ask.
+//! there while there are policies, and while it is not known whether there are any: who finds none need not ask. A file
+//! stands in its place then, so that an agent which learns of a first policy before the proxy does knows that the socket will come.
 
 use std::fs;
 use std::io;
@@ -17,6 +18,7 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::task::JoinHandle;
 
 pub const SOCKET: &str = "policies.sock";
+const IDLE: &str = "policies.idle";
 
 /// Pods that wait at once; more wait for their turn.
 const REQUESTS: usize = 256;
@@ -35,7 +37,7 @@ pub struct Request {
 
 /// For a proxy that enforces no policies: no pod waits for it.
 pub fn pass_all(directory: &Path) -> io::Result<()> {
-    remove(&directory.join(SOCKET))
+    [IDLE, SOCKET].iter().try_for_each(|name| remove(&directory.join(name)))
 }
 
 pub struct Gate {
@@ -76,6 +78,7 @@ impl Gate {
 
     /// From now on nobody needs to ask, and who has asked may go on.
     pub fn pass_all(&mut self) -> io::Result<()> {
+        keelson_files::Volatile.write(&self.path.with_file_name(IDLE), b"", 0o600)?;
         remove(&self.path)?;
         self.shut();
         while let Ok(request) = self.requests.try_recv() {
