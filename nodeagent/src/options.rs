@@ -188,6 +188,9 @@ pub struct Options {
     /// Leave the routes between nodes to the tunnel process, and start no pod before it. `keelson up --encrypt-network` sets this.
     #[arg(long, hide = true, default_value_t = false, action = clap::ArgAction::Set)]
     pub wireguard: bool,
+    /// Let only other nodes route to pods and cluster IPs, or send VXLAN. `keelson up` sets this where the network is not encrypted.
+    #[arg(long, hide = true, default_value_t = false, action = clap::ArgAction::Set)]
+    pub drop_strangers: bool,
     /// Directory of the offline cache. `keelson up --autonomous` sets this.
     #[arg(long, hide = true)]
     pub offline_cache_dir: Option<PathBuf>,

@@ -12,7 +12,6 @@ use jiff::{SignedDuration, Timestamp};
 use keelson_cli::{Error, Result};
 use keelson_files::damage::Failure;
 use keelson_supervisor::cluster::{Cluster, Layout};
-use keelson_supervisor::store::records;
 use keelson_supervisor::{files, keys};
 use serde::{Deserialize, Serialize};
 
@@ -39,9 +38,8 @@ pub struct Settings {
 }
 
 impl Default for Settings {
-    /// Of a server of an earlier release.
     fn default() -> Self {
-        Self { enabled: false, every: SignedDuration::from_hours(1), max_bytes: 1 << 30 }
+        Self { enabled: true, every: SignedDuration::from_hours(1), max_bytes: 1 << 30 }
     }
 }
 
@@ -62,14 +60,6 @@ impl Settings {
     pub fn save(&self, layout: &Layout) -> Result<()> {
         files::write(&Self::file(layout), &serde_json::to_vec_pretty(self).expect("numbers are always JSON"), 0o600)
     }
-}
-
-/// Turns them on for a server that is starting for the first time.
-pub fn enable_backups_if_new(layout: &Layout, cluster: &Cluster) -> Result<()> {
-    if Settings::file(layout).exists() || records::has_data(layout, cluster) {
-        return Ok(());
-    }
-    Settings { enabled: true, ..Settings::default() }.save(layout)
 }
 
 pub fn directory(layout: &Layout) -> PathBuf {

@@ -27,6 +27,11 @@ impl Error {
         self
     }
 
+    /// Removes the advice, for an error that becomes a part of another message.
+    pub fn without_hint(self) -> Self {
+        Self { hint: None, ..self }
+    }
+
     /// Adds the output of another process, which may have several lines.
     pub fn quoting(mut self, output: &str) -> Self {
         self.quoted.extend(output.lines().filter(|line| !line.trim().is_empty()).map(str::to_owned));

@@ -59,7 +59,7 @@ impl ComponentFlags {
     pub fn give(&self, cluster: &mut Cluster, layout: &Layout, facts: &Facts) -> Result<()> {
         // `--binaries` may name an earlier release.
         cluster.writes_audit_log = cluster.is_server() && help(cluster, "apiserver").contains("--audit-log-path");
-        if cluster.reserves_memory {
+        if !cluster.is_witness {
             // A binary that cannot be run just now says nothing about its flags.
             let help = help(cluster, "nodeagent");
             cluster.reserves_memory = help.contains("--default-reserved-memory") || !help.contains("--kube-reserved");

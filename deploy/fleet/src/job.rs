@@ -6,7 +6,7 @@ use keelson_cli::{Error, Result, say};
 use keelson_config::shared;
 use keelson_supervisor::cluster::{Cluster, Layout};
 use keelson_supervisor::fleet::{self, Task};
-use keelson_supervisor::{files, machine, manifests};
+use keelson_supervisor::{files, kept, machine, manifests};
 use serde::{Deserialize, Serialize};
 use tokio::process::Command;
 
@@ -177,8 +177,12 @@ async fn perform(layout: &Layout, cluster: &Cluster, job: &Job, action: &Action)
 async fn restart(layout: &Layout, cluster: &Cluster, subcommand: &str, baseline: Option<&Baseline>) -> Result<()> {
     let installed = installation::path_of(cluster, "keelson");
     let keelson = if installed.exists() { installed } else { machine::this_binary()? };
-    let mut command = Command::new(keelson);
+    let mut command = Command::new(&keelson);
     command.arg(subcommand).arg("--root").arg(layout.root()).arg("--binaries").arg(&cluster.binaries);
-    installation::run(command.env_remove("SUDO_USER")).await?;
+    let outcome = installation::run(command.env_remove("SUDO_USER")).await;
+    if !kept::filters_strangers(&keelson) {
+        machine::firewall::admit_strangers(cluster);
+    }
+    outcome?;
     probation::pass(layout, cluster, baseline).await
 }

@@ -13,6 +13,7 @@
 
 mod baseline;
 pub mod coordinator;
+pub mod defaults;
 mod installation;
 pub mod job;
 pub mod machines;

@@ -25,7 +25,7 @@ use crate::protocol::{Connection, LARGE, Report, Request, SMALL, Transfer};
 pub const GRACE: Duration = Duration::from_secs(20);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
 const REPORT_TIMEOUT: Duration = Duration::from_secs(20);
-const AT_ONCE: usize = 64;
+pub(crate) const AT_ONCE: usize = 64;
 const MAX_MEMBERS_ON_A_MACHINE: u16 = 5;
 
 /// A machine's role in the cluster. Rollouts reach the roles in this order.

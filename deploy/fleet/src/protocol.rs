@@ -3,6 +3,7 @@
 //! The two sides of an upgrade are of different releases, so a new field needs a default.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::os::fd::AsFd;
 use std::time::Duration;
 
@@ -33,6 +34,7 @@ pub enum Request {
     Receive(Package),
     Apply(Order),
     Coordinate,
+    Defaults(Step),
     /// Reboots the machine, which may go down before its response has left.
     Reboot,
 }
@@ -43,6 +45,24 @@ pub enum Transfer {
     Complete,
     /// Another server is sending a package.
     Busy,
+}
+
+/// A default that the cluster lacks.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Pending {
+    Secrets,
+    Network,
+}
+
+/// What a server asks of a machine before it turns such a default on. Each step but the last has an empty response.
+#[derive(Clone, Serialize, Deserialize)]
+pub enum Step {
+    /// Fails if the machine cannot take the default.
+    Check(Pending),
+    Listen,
+    Send(Vec<IpAddr>),
+    /// The response lists those of these addresses whose datagrams have not arrived.
+    Collect(Vec<IpAddr>),
 }
 
 /// A read-only command that a machine runs for a server.
@@ -121,6 +141,8 @@ pub struct Report {
     pub fingerprints: Fingerprints,
     /// The state of the machine's tunnel. A witness has none, and an earlier release does not report it.
     pub tunnel: Option<Tunnel>,
+    /// The machine knows [`Request::Defaults`].
+    pub adopts_defaults: bool,
 }
 
 pub trait Stream: AsyncRead + AsyncWrite + Unpin {}

@@ -15,7 +15,7 @@ use keelson_supervisor::{files, fleet};
 use crate::package::{self, Package};
 use crate::protocol::{Action, Connection, Inspection, LARGE, Order, Printed, Report, Request, Transfer};
 use crate::tunnel::Tunnel;
-use crate::{coordinator, installation, job, readiness};
+use crate::{coordinator, defaults, installation, job, readiness};
 
 /// The timeout of an inspection, which is shorter than the API server's timeout of a request.
 const INSPECTION_TIMEOUT: Duration = Duration::from_secs(50);
@@ -35,6 +35,7 @@ pub async fn respond(layout: &Layout) -> Result<()> {
         }
         Request::Apply(order) => caller.respond(apply(layout, cluster, order)).await,
         Request::Coordinate => caller.respond(coordinator::wake(layout)).await,
+        Request::Defaults(step) => caller.respond(defaults::respond(layout, cluster, step).await).await,
         Request::Reboot => {
             caller.respond(require_consent(layout, cluster, OptOut::Reboots).and_then(|()| unit::reboot())).await
         }
@@ -62,6 +63,7 @@ async fn report(layout: &Layout, cluster: &Cluster) -> Report {
         declined: declined(layout, cluster),
         fingerprints: keelson_config::fingerprints(cluster),
         tunnel: Tunnel::of(layout, cluster),
+        adopts_defaults: true,
         is_busy: was_busy || job::is_pending(layout),
     }
 }

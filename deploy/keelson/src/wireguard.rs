@@ -1,13 +1,13 @@
-//! What `up`, `status` and `certs revoke` do about the encrypted network.
+//! What `up`, `join`, `status` and `certs revoke` do about the encrypted network.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Node;
-use keelson_cli::{Error, Result, in_time, retry, say};
+use keelson_cli::{Error, Progress, Result, in_time, retry, say};
 use keelson_client::nodes::is_ready;
 use keelson_client::{Client, Patch, annotation};
-use keelson_mesh::{ANNOTATION, PORT, Report, is_overlay_address};
+use keelson_mesh::{ANNOTATION, PORT, PeerReport, RELAY_PORT, Report, Via, is_overlay_address};
 use keelson_supervisor::api;
 use keelson_supervisor::cluster::{Cluster, Layout};
 use keelson_supervisor::daemon::encryption;
@@ -16,6 +16,8 @@ use serde_json::json;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 const SWITCH_TIMEOUT: Duration = Duration::from_secs(90);
+/// This is longer than a node that has just been switched off stays Ready.
+const PROOF_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(250);
 
 /// The tunnels of this machine, by their nodes.
@@ -29,6 +31,10 @@ fn has_key(node: &Node) -> bool {
     annotation(&node.metadata, ANNOTATION).is_some()
 }
 
+fn is_behind_nat(node: &Node) -> bool {
+    api::address(node).is_some_and(|address| is_overlay_address(&name(node), address))
+}
+
 /// Fails if switching the encryption would cut nodes off for good. Nothing has been changed yet.
 pub async fn check_switch(layout: &Layout, enable: bool) -> Result<()> {
     let Some(cluster) = Cluster::load(layout)?.filter(|cluster| cluster.networking.is_encrypted() != enable) else {
@@ -39,8 +45,6 @@ pub async fn check_switch(layout: &Layout, enable: bool) -> Result<()> {
     }
     let nodes =
         api::nodes(&api::client(layout)?).await.map_err(|error| error.hint("start the cluster first: keelson up"))?;
-    let is_behind_nat =
-        |node: &Node| api::address(node).is_some_and(|address| is_overlay_address(&name(node), address));
     let has_other_version = |node: &Node| {
         let info = node.status.as_ref().and_then(|status| status.node_info.as_ref());
         info.is_some_and(|info| !info.kubelet_version.starts_with(keelson_process::version::KUBERNETES))
@@ -69,7 +73,9 @@ pub async fn share_setting(layout: &Layout, cluster: &Cluster) -> Result<()> {
     }
     say!("\nSwitching the encryption of the network {} on all nodes.", if setting.enabled { "on" } else { "off" });
     if !setting.enabled {
-        say!("Warning: whoever reaches UDP port {PORT} of a node may now reach its pods. Close it to strangers.");
+        say!(
+            "Warning: whoever can read or forge packets between the machines can read the pods' traffic, and reach them."
+        );
     }
     let followed = async || {
         let mut left = api::nodes(&client).await?;
@@ -80,6 +86,39 @@ pub async fn share_setting(layout: &Layout, cluster: &Cluster) -> Result<()> {
     };
     for node in retry(SWITCH_TIMEOUT, POLL, followed).await? {
         say!("The node {} is not Ready. It will switch when it is back.", name(&node));
+    }
+    Ok(())
+}
+
+/// Fails unless this machine's tunnel gets to every node that is Ready. Warns of a path that works only over TCP.
+pub async fn prove(layout: &Layout, cluster: &Cluster) -> Result<()> {
+    if !cluster.networking.is_encrypted() {
+        return Ok(());
+    }
+    let (own, client) = (cluster.machine_name(), api::client(layout)?);
+    let without_udp = async || {
+        let mut peers = api::nodes(&client).await?;
+        peers.retain(|node| name(node) != own && is_ready(node) && has_key(node));
+        let report = Report::read(&layout.node_runtime(&own)).unwrap_or_default();
+        let path = |node: &Node| report.peers.get(&name(node)).filter(|path| path.works());
+        let unreached = Vec::from_iter(peers.iter().filter(|node| path(node).is_none()).map(name));
+        if !unreached.is_empty() {
+            let what = "this machine has joined, but WireGuard does not get to these nodes, so neither do its pods";
+            return Err(Error::new(what).listing(unreached).hint(format!(
+                "open UDP port {PORT} between all nodes and TCP port {RELAY_PORT} of the servers, and type the command again"
+            )));
+        }
+        let is_direct = |path: &PeerReport| matches!(path.via, Some(Via::Direct(_))) && !path.lacks_proof;
+        peers.retain(|node| !cluster.is_behind_nat() && !is_behind_nat(node) && !path(node).is_some_and(is_direct));
+        Ok(Vec::from_iter(peers.iter().map(name)))
+    };
+    Progress::unnumbered().step("Trying the encrypted network", retry(PROOF_TIMEOUT, POLL, &without_udp)).await?;
+    let all_direct = async || match without_udp().await {
+        Ok(relayed) if !relayed.is_empty() => Err(relayed.join(", ")),
+        _ => Ok(()),
+    };
+    if let Err(relayed) = retry(TIMEOUT, POLL, all_direct).await {
+        say!("Warning: the traffic to {relayed} takes a slower way over TCP. Open UDP port {PORT} between the nodes.");
     }
     Ok(())
 }

@@ -35,6 +35,7 @@ macro_rules! options {
                     default_runtime: "runc".to_owned(),
                     pod_mtu: None,
                     wireguard: false,
+                    drop_strangers: false,
                     update_standbys: false,
                     offline_cache_dir: None,
                     reserved_cpus: None,

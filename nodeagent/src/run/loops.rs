@@ -6,18 +6,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
+use ipnet::IpNet;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod};
 use keelson_client::informer::{Informer, InformerOptions};
 use keelson_process::health::HealthCheck;
 use keelson_process::identity::TlsFiles;
 use keelson_process::{BoxError, supervised};
 use nodeagent_host::machine::pressure::{Lasting, Pressure};
+use nodeagent_host::network::has_foreign_configuration;
 use nodeagent_images::blobs::{Peers, Store};
 use nodeagent_pods::autonomy::Autonomy;
 use nodeagent_pods::context::Context;
 use nodeagent_pods::dispatcher::{self, Directory};
 use nodeagent_pods::message::Message;
 use nodeagent_pods::pushed::{Holder, Names};
+use nodeagent_tunnel::strangers::{self, Guard};
 use tokio::sync::{Notify, watch as state};
 
 use super::error::Error;
@@ -139,10 +142,31 @@ impl Loops {
             || watch::run_for(context.clone(), nodes.clone(), network.clone(), &pod_ranges, status_changed.clone());
         let forwarding = || forwarding::run_for(context.clone(), &pod_ranges);
         tokio::try_join!(
+            named("the filter of strangers", supervised!("strangers", self.keep_strangers_out(&pod_ranges))),
             named("the pod network", supervised!("pod-network", routes())),
             named("the way through firewalls", supervised!("firewall", forwarding())),
         )?;
         Ok(())
+    }
+
+    /// Keeps the filter of the unencrypted network, or removes it once nothing needs it.
+    async fn keep_strangers_out(&self, pods: &[IpNet]) -> Result<(), BoxError> {
+        let Loops { options, context, nodes, .. } = self;
+        let shutdown = &context.process.shutdown;
+        let filter = async {
+            if !options.drop_strangers {
+                // The tunnel's own filter takes over.
+                if let Some(wireguard) = &context.wireguard {
+                    while wireguard.wait_until_in_force().await.is_err() {}
+                }
+                return Ok(strangers::admit_all()?);
+            }
+            let ranges = Informer::start(&context.client, InformerOptions::default(), shutdown);
+            let guard =
+                Guard { node: &context.node.name, addresses: &context.node.ips, bridge: &options.cni_bridge, pods };
+            guard.keep(nodes, &ranges, || has_foreign_configuration(&options.cni_conf_dir).unwrap_or(false)).await
+        };
+        shutdown.token().run_until_cancelled(filter).await.unwrap_or(Ok(()))
     }
 
     /// Registers CSI drivers, moves and shares local volumes, maintains sized ones, and removes those that have been released.

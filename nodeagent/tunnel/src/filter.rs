@@ -6,11 +6,12 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use keelson_mesh::{DEVICE, PORT, carried};
 use keelson_nftables::dump::{self, Fingerprint};
-use keelson_nftables::fields::{Base, ct, fib, meta, th};
+use keelson_nftables::fields::{Base, ct, meta, th};
 use keelson_nftables::{
     Batch, Chain, Data, Element, Error, Field, Hook, IpVersion, Reject, Rule, Set, Table, Verdict, priority,
 };
 
+use crate::links::{Side, drop_routed, off_pod_links, on_ethernet};
 use crate::probe::MAGIC;
 
 /// The firewall mark of a packet that goes to another node's own address, and has to take the tunnel.
@@ -22,8 +23,6 @@ const UDP: u8 = libc::IPPROTO_UDP as u8;
 /// `ct direction`
 const DIRECTION: Field = Field::Connection { key: 1, length: 1, direction: None };
 const REPLY: u8 = 1;
-/// `meta iiftype`
-const ARRIVAL_LINK_TYPE: Field = Field::Meta { key: 8, length: 2 };
 const START_OF_UDP_PAYLOAD: Field = Field::Payload { base: Base::Transport, offset: 8, length: MAGIC.len() as u32 };
 /// A chain with this priority runs after those of firewalls, and after source NAT.
 const LAST: i32 = 300;
@@ -106,12 +105,14 @@ impl Filter {
         );
         batch.add_elements(&self.table, &self.nodes, content.nodes.iter().cloned().map(Element::new));
         let after_dnat = priority::DESTINATION_NAT + 10;
+        let routed =
+            drop_routed(&on_ethernet(Side::Arrival, &self.bridge), content.services.iter().chain([&self.pods]));
         let udp = || Rule::new().is(meta::L4PROTO, UDP);
         let probe_in = udp().is(th::DPORT, PORT).is(START_OF_UDP_PAYLOAD, Data::bytes(&MAGIC));
         let probe_out = udp().is(th::SPORT, self.probe_port);
         for (chain, rules) in [
             (Chain::filter("arriving", Hook::Prerouting, priority::MANGLE), self.arriving()),
-            (Chain::filter("neighbors", Hook::Prerouting, priority::MANGLE), self.neighbors(&content.services)),
+            (Chain::filter("neighbors", Hook::Prerouting, priority::MANGLE), routed),
             (Chain::filter("steer-forwarded", Hook::Prerouting, after_dnat), self.steering()),
             (Chain::route("steer-local", after_dnat), self.local_steering()),
             (Chain::filter("forward", Hook::Forward, priority::FILTER), self.forward()),
@@ -133,13 +134,8 @@ impl Filter {
 
     /// Matches a pod's address on an interface that leads off the node unencrypted.
     fn exposed(&self, address: Field, interface: Field) -> Rule {
-        let rule = self.off_pod_links(Rule::new().within(address, self.pods), interface);
+        let rule = off_pod_links(Rule::new().within(address, self.pods), interface, &self.bridge);
         [DEVICE, "lo"].map(Data::interface).into_iter().fold(rule, |rule, name| rule.is_not(interface, name))
-    }
-
-    /// Narrows the rule to interfaces that lead neither to the node's pods nor to its NFS servers.
-    fn off_pod_links(&self, rule: Rule, interface: Field) -> Rule {
-        rule.is_not(interface, Data::interface(&self.bridge)).lacks_prefix(interface, keelson_mesh::SERVER_LINKS)
     }
 
     /// Matches a packet with this mark on its way to another node's own address.
@@ -156,22 +152,6 @@ impl Filter {
             from_a_node().outside(self.version.destination(), self.pods),
             from_a_node().lacks(ct::STATE, ct::ESTABLISHED | ct::RELATED),
         ])
-    }
-
-    /// Drops connections that a neighbor on the Ethernet link routes to pods or cluster IPs through this node. A VPN's device has
-    /// no neighbors, and is let through.
-    ///
-    /// The machine's own addresses stay open, in case a range overlaps its site's network. The cluster DNS has such an address, but its
-    /// queries are not tracked.
-    fn neighbors(&self, services: &[IpNet]) -> Vec<Rule> {
-        let on_ethernet = Rule::new().is(ARRIVAL_LINK_TYPE, Data::bytes(&libc::ARPHRD_ETHER.to_ne_bytes()));
-        let on_the_link = self.off_pod_links(on_ethernet, meta::IIFNAME);
-        let unasked = |range: &IpNet| {
-            let rule = on_the_link.clone().within(self.version.destination(), *range);
-            let routed = rule.clone().has(ct::STATE, ct::NEW | ct::INVALID);
-            [routed.is_not(fib::DADDR_TYPE, Data::number(fib::LOCAL)), rule.has(ct::STATE, ct::UNTRACKED)]
-        };
-        dropping(services.iter().chain([&self.pods]).flat_map(unasked))
     }
 
     /// Marks what pods and Services send to other nodes' own addresses: to node ports, host ports and hostNetwork pods.
@@ -198,7 +178,7 @@ impl Filter {
     /// network route into the tunnel.
     fn forward(&self) -> Vec<Rule> {
         let transit = [(meta::IIFNAME, meta::OIFNAME), (meta::OIFNAME, meta::IIFNAME)]
-            .map(|(tunnel, other)| self.off_pod_links(on_device(tunnel), other));
+            .map(|(tunnel, other)| off_pod_links(on_device(tunnel), other, &self.bridge));
         let unasked = |rule: Rule| {
             [rule.clone().has(ct::STATE, ct::NEW).lacks(ct::STATUS, ct::DNAT), rule.has(ct::STATE, ct::INVALID)]
         };

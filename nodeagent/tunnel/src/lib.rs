@@ -8,6 +8,7 @@
 mod device;
 mod filter;
 mod keys;
+mod links;
 mod members;
 mod membership;
 mod mesh;
@@ -17,6 +18,7 @@ mod peer;
 mod probe;
 mod relay;
 mod routes;
+pub mod strangers;
 mod transport;
 
 use std::net::Ipv4Addr;

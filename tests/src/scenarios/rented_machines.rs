@@ -24,7 +24,7 @@ fn set_status(server: &Machine, what: &str, status: Value) -> Result<String> {
 }
 
 fn story(fleet: &Fleet, [first, second]: &mut [Machine; 2]) -> Result<()> {
-    configure(first, "node-name: first\ncloud-provider: external\nprovider-id: mock://1\n")?;
+    configure(first, "node-name: first\ncloud-provider: external\nprovider-id: mock://1\nencrypt-network: false\n")?;
     assert!(first.up()?.contains("cloud's controller manager"));
     let invitation = first.invitation("worker")?;
     let ["join", server, _, token] = invitation.split(' ').collect::<Vec<_>>()[..] else {

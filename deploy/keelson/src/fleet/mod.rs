@@ -6,7 +6,7 @@ pub mod query;
 
 use clap::Subcommand;
 use keelson_cli::Result;
-use keelson_fleet::{coordinator, job, respond};
+use keelson_fleet::{coordinator, defaults, job, respond};
 use keelson_supervisor::cluster::Layout;
 
 /// The hidden subcommands of `keelson fleet`, which the supervisor runs.
@@ -16,6 +16,7 @@ pub enum Action {
     Query,
     Apply,
     Coordinate,
+    Defaults,
 }
 
 pub async fn act(layout: &Layout, action: Action) -> Result<()> {
@@ -24,5 +25,6 @@ pub async fn act(layout: &Layout, action: Action) -> Result<()> {
         Action::Query => keelson_fleet::query::respond(layout).await,
         Action::Apply => job::run(layout).await,
         Action::Coordinate => coordinator::run(layout).await,
+        Action::Defaults => defaults::run(layout).await,
     }
 }

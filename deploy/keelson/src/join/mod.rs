@@ -21,7 +21,7 @@ use keelson_supervisor::processes::supervisor;
 use keelson_supervisor::store::records;
 use keelson_supervisor::{daemon, duplicate, files, incarnation, keys, machine};
 
-use crate::{store, up, upgrade};
+use crate::{store, up, upgrade, wireguard};
 use admission::{Asked, Failure, Kind, ask};
 use returning::{Former, Return};
 
@@ -95,6 +95,9 @@ pub async fn join(layout: &Layout, options: Options) -> Result<()> {
         if !options.witness {
             options.addresses.refuse_ranges(&asked.welcome.ranges, before.map(|before| before.ranges))?;
         }
+        if asked.welcome.networking.is_encrypted() && !options.witness {
+            machine::wireguard::check_kernel().await?;
+        }
         Mark::Joining.set(layout)?;
         // It would go on writing the files of the cluster as it was.
         supervisor::end(layout).await;
@@ -137,7 +140,12 @@ pub async fn join(layout: &Layout, options: Options) -> Result<()> {
     } else {
         up::work(layout, &cluster, &mut Progress::new(up::WORKER_STEPS)).await?;
     }
-    upgrade::remember(layout, &cluster)
+    upgrade::remember(layout, &cluster)?;
+    if cluster.is_witness {
+        return Ok(());
+    }
+    wireguard::prove(layout, &cluster).await?;
+    if cluster.is_server() { say_next(layout, &cluster) } else { Ok(()) }
 }
 
 /// Fails unless the cluster would let this machine in under that name. Nothing is changed.
@@ -229,6 +237,10 @@ async fn become_server(layout: &Layout, cluster: &mut Cluster, facts: &Facts, pr
     if let Some(advice) = store::present_advice(layout).await? {
         say!("{advice}");
     }
+    Ok(())
+}
+
+fn say_next(layout: &Layout, cluster: &Cluster) -> Result<()> {
     say!("Next:\n");
     up::next_commands(layout, cluster)
 }

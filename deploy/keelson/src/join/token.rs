@@ -101,6 +101,9 @@ pub async fn issue(
         return Err(Error::new("this machine has no address by which others could reach it")
             .hint("connect it to their network, and name its address there: keelson up --node-ip ADDRESS"));
     }
+    if role != Role::Witness {
+        up::encrypt_network_if_alone(layout, &mut cluster).await?;
+    }
     if role != Role::Worker {
         up::open_store(layout, &mut cluster).await?;
     }

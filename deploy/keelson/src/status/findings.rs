@@ -2,8 +2,10 @@
 
 use k8s_openapi::api::core::v1::Node;
 use keelson_client::nodes::is_ready;
+use keelson_fleet::defaults;
+use keelson_fleet::protocol::Pending;
 use keelson_questions::findings::Finding;
-use keelson_supervisor::cluster::Cluster;
+use keelson_supervisor::cluster::{Cluster, Layout};
 
 use crate::wireguard::Reports;
 
@@ -16,6 +18,15 @@ pub fn of_tunnels(cluster: &Cluster, reports: &Reports, node: &Node) -> Vec<Find
     let peer = node.metadata.name.as_deref().unwrap_or_default();
     let paths = reports.iter().filter_map(|(own, report)| Some((own, report.peers.get(peer)?)));
     paths.filter_map(|(own, path)| Finding::of_tunnel(own, peer, path.via.is_some(), path.has_handshake)).collect()
+}
+
+/// Returns what a new cluster has and this one still lacks. Other checks report a keyring that cannot be read.
+pub fn of_defaults(layout: &Layout, cluster: &Cluster, nodes: &[Node]) -> Vec<Finding> {
+    let describe = |default: Pending| {
+        let (message, next) = default.describe(&defaults::obstacle(layout, default));
+        Finding::Machine { message, next }
+    };
+    defaults::pending(layout, cluster, nodes).unwrap_or_default().into_iter().map(describe).collect()
 }
 
 /// Wraps a problem whose message has its remedy.

@@ -171,6 +171,7 @@ pub async fn status(layout: &Layout, format: Format) -> Result<()> {
         status.of_cluster.extend(pod_traffic::problems(&cluster));
     }
     status.of_cluster.extend(nodes.into_iter().flatten().flat_map(|node| problems_elsewhere(&cluster, node)));
+    status.findings.extend(nodes.into_iter().flat_map(|nodes| findings::of_defaults(layout, &cluster, nodes)));
     status.wireguard = wireguard::reports(layout, &cluster);
     for node in nodes.into_iter().flatten() {
         status.findings.extend(findings::of_tunnels(&cluster, &status.wireguard, node));

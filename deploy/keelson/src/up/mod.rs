@@ -10,13 +10,13 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use keelson_backup::local;
 use keelson_backup::{restore, trial};
 use keelson_cli::{Error, Progress, Result, say};
 use keelson_config::node_metadata;
+use keelson_fleet::defaults;
 use keelson_supervisor::certs::renewal;
 use keelson_supervisor::cluster::{self, Cluster, Layout, Mark, Part, networking, servers};
-use keelson_supervisor::daemon::{pod_traffic, second_family};
+use keelson_supervisor::daemon::{encryption, pod_traffic, second_family};
 use keelson_supervisor::machine::{self, binaries, network};
 use keelson_supervisor::pki::{self, kubeconfig};
 use keelson_supervisor::plan::{self, Facts, containerd};
@@ -145,6 +145,7 @@ pub async fn serve(layout: &Layout, cluster: &Cluster, facts: &Facts, progress: 
     second_family::publish(&api::client(layout)?, cluster).await;
     node_metadata::apply(&api::client(layout)?, cluster).await;
     waiting::mention_uninitialized(cluster, &api::client(layout)?).await;
+    defaults::wake(layout, cluster).await?;
     wireguard::share_setting(layout, cluster).await
 }
 
@@ -235,9 +236,31 @@ pub async fn open_store(layout: &Layout, cluster: &mut Cluster) -> Result<()> {
     store::settle(layout, cluster, MEMBERS_LIMIT).await
 }
 
+/// Encrypts the network of a cluster that is about to get its second machine, unless somebody has chosen otherwise. A cluster that has
+/// other nodes already is left to [`defaults`]. Call it with the configuration locked.
+pub async fn encrypt_network_if_alone(layout: &Layout, cluster: &mut Cluster) -> Result<()> {
+    if !defaults::is_network_undecided(layout, cluster) {
+        return Ok(());
+    }
+    let client = api::client(layout)?;
+    if !defaults::other_nodes(cluster, &api::nodes(&client).await?).is_empty() {
+        return defaults::wake(layout, cluster).await;
+    }
+    // The supervisor gives such a process no new flags.
+    if upgrade::outdated(layout, cluster, &machine::facts()).iter().any(|process| process.is("nodeagent")) {
+        return Err(Error::new("the node agent runs another binary than the one that is installed")
+            .hint("type `keelson upgrade` first"));
+    }
+    machine::wireguard::check_support(layout, cluster).await?;
+    cluster.networking.choose_encryption(true);
+    cluster.save(layout)?;
+    start(layout, cluster)?;
+    rollout::wait_for_processes(layout, cluster).await?;
+    encryption::publish(&client, cluster.networking.encryption.expect("it was just chosen")).await.map(drop)
+}
+
 fn issue(layout: &Layout, cluster: &Cluster, facts: &Facts) -> Result<()> {
     keys::ensure(layout, cluster)?;
-    local::enable_backups_if_new(layout, cluster)?;
     pki::ensure(layout, cluster, &plan::host_addresses(cluster, facts))?;
     let ports = cluster.ports();
     let local = IpAddr::from([127, 0, 0, 1]);

@@ -15,8 +15,8 @@ use std::process::Command;
 use keelson_cli::{Error, Result, say};
 use keelson_supervisor::cluster::{Cluster, Layout};
 use keelson_supervisor::files;
-use keelson_supervisor::kept::returned_to;
-use keelson_supervisor::machine::{self, network};
+use keelson_supervisor::kept::{filters_strangers, previous, returned_to};
+use keelson_supervisor::machine::{self, firewall, network};
 use keelson_supervisor::plan::gateway;
 use keelson_supervisor::processes::{self, supervisor};
 
@@ -50,6 +50,10 @@ pub async fn turn(layout: &Layout, back: bool) -> Result<()> {
         network::remove_gateway_address(&cluster).await?;
         gateway::forget_flags(&mut cluster);
         cluster.save(layout)?;
+    }
+    if cluster.drops_strangers() && !filters_strangers(&previous(layout, "keelson")) {
+        processes::end_of_kind(layout, &cluster, &machine::facts(), "nodeagent", |_| false).await;
+        firewall::admit_strangers(&cluster);
     }
     drop(alone);
     hand_over(layout, ["up".into(), "--root".into(), layout.root().into()])

@@ -46,7 +46,7 @@ pub struct Networking {
     /// The other disabled parts. Earlier releases ignore this field, but could not read these in `disabled`.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub disabled_add_ons: BTreeSet<Part>,
-    /// This is `None` until encryption is first switched on.
+    /// This is `None` until somebody chooses, or the cluster has a second machine and all of its nodes can encrypt.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub encryption: Option<Encryption>,
 }
@@ -73,6 +73,12 @@ impl Networking {
 
     pub fn is_encrypted(&self) -> bool {
         self.encryption.is_some_and(|encryption| encryption.enabled)
+    }
+
+    /// Records a server's choice, which is later than any that this machine knows.
+    pub fn choose_encryption(&mut self, enabled: bool) {
+        let next = self.encryption.map_or(0, |before| before.revision.saturating_add(1));
+        self.encryption = Some(Encryption { revision: next.max(jiff::Timestamp::now().as_second()), enabled });
     }
 
     pub fn has(&self, part: Part) -> bool {
@@ -114,12 +120,12 @@ pub struct Options {
     #[arg(long, value_name = "PARTS", value_enum, value_delimiter = ',')]
     disable: Vec<Part>,
 
-    /// Encrypt the traffic of pods and Services between nodes with WireGuard, and let workers join from behind NAT. Give it on one
-    /// server, and all machines follow
+    /// Encrypt the traffic of pods and Services between nodes with WireGuard now. By default, that begins with the first token for
+    /// another machine. Give it on one server, and all machines follow
     #[arg(long)]
     encrypt_network: bool,
 
-    /// Switch the encryption of the network off again, on all machines
+    /// Do without the encryption of the network, on all machines
     #[arg(long, conflicts_with = "encrypt_network")]
     no_encrypt_network: bool,
 
@@ -145,23 +151,22 @@ impl Options {
 
     /// Call it after [`Options::give`].
     pub fn give_encryption(&self, networking: &mut Networking, is_server: bool) -> Result<()> {
-        let mut revision = self.encryption_revision;
-        match self.asked_encryption().is_some_and(|asked| asked != networking.is_encrypted()) {
-            true if is_server => {
-                let next = networking.encryption.map_or(0, |before| before.revision.saturating_add(1));
-                revision = Some(next.max(jiff::Timestamp::now().as_second()));
+        match self.asked_encryption() {
+            Some(asked) if is_server && networking.encryption.is_none_or(|it| it.enabled != asked) => {
+                networking.choose_encryption(asked);
             }
             // One configuration file may serve all machines, so this is no error.
-            true => {
+            Some(asked) if asked != networking.is_encrypted() => {
                 say!("\nThe encryption of the network is NOT changed: only a server can switch it, for all machines.")
             }
-            false => {}
+            _ => {}
         }
-        let given = revision.map(|revision| Encryption { revision, enabled: self.encrypt_network });
+        let given = self.encryption_revision.map(|revision| Encryption { revision, enabled: self.encrypt_network });
         networking.encryption = networking.encryption.max(given);
         if networking.is_encrypted() && !networking.has(Part::Cni) {
-            return Err(Error::new("only the built-in pod network can be encrypted")
-                .hint("with `--disable cni`, use the encryption of your own CNI plugin"));
+            return Err(Error::new("only the built-in pod network can be encrypted").hint(
+                "with `--disable cni`, give --no-encrypt-network on a server, and use that of your own CNI plugin",
+            ));
         }
         Ok(())
     }

@@ -12,7 +12,7 @@ use keelson_formats::family::Family;
 use keelson_formats::terminal::quoted;
 use serde::{Deserialize, Serialize};
 
-use super::networking::Networking;
+use super::networking::{Networking, Part};
 use super::ranges::Ranges;
 use super::{Layout, PerFamily, Ports};
 use crate::files;
@@ -100,7 +100,7 @@ pub struct Cluster {
     /// Whether the API server's binary has an audit log.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub writes_audit_log: bool,
-    /// Whether the nodes reserve memory for Keelson. Those of an earlier release do not: their pods may have requested all of it.
+    /// Whether the nodes reserve memory for Keelson. It is off while their binary is one that cannot.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub reserves_memory: bool,
     #[serde(default, skip_serializing_if = "Ranges::is_default")]
@@ -298,6 +298,12 @@ impl Cluster {
     pub fn is_behind_nat(&self) -> bool {
         let is_overlay = |address| keelson_mesh::is_overlay_address(&self.machine_name(), address);
         self.networking.encryption.is_some() && self.address.is_some_and(is_overlay)
+    }
+
+    /// Whether the agent filters who reaches its pods. In an encrypted network, the tunnel does that.
+    pub fn drops_strangers(&self) -> bool {
+        let has_own_network = self.network == Network::Host && self.networking.has(Part::Cni);
+        has_own_network && !self.is_witness && !self.networking.is_encrypted()
     }
 
     /// An autonomous worker starts its pods from its offline cache while no server responds.

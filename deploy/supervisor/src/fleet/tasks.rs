@@ -1,6 +1,6 @@
 //! Work that goes on in the background for as long as its file exists, also after a power cut.
 
-use std::fs::File;
+use std::fs::{File, Metadata};
 use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::Duration;
@@ -16,7 +16,9 @@ use crate::files;
 use crate::processes::{Record, supervisor};
 
 const PERIOD: Duration = Duration::from_secs(10);
-const TASKS: [Task; 3] = [Task::Apply, Task::Coordinate, Task::Uncordon];
+/// The time between two attempts of [`Task::Defaults`], each of which asks all machines.
+const DEFAULTS_PAUSE: Duration = Duration::from_secs(15);
+const TASKS: [Task; 4] = [Task::Apply, Task::Coordinate, Task::Defaults, Task::Uncordon];
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Task {
@@ -24,6 +26,8 @@ pub enum Task {
     Apply,
     /// Takes the cluster's machines through a rollout.
     Coordinate,
+    /// Turns on what a new cluster has and this one lacks, once all machines can.
+    Defaults,
     /// Returns a server to service that has rebooted itself.
     Uncordon,
 }
@@ -33,6 +37,7 @@ impl Task {
         match self {
             Task::Apply => "apply",
             Task::Coordinate => "coordinate",
+            Task::Defaults => "defaults",
             Task::Uncordon => "uncordon",
         }
     }
@@ -50,6 +55,12 @@ impl Task {
     }
 
     fn is_wanted(self, layout: &Layout) -> bool {
+        if self == Task::Defaults {
+            let is_recent =
+                |file: &Metadata| file.modified().is_ok_and(|it| it.elapsed().is_ok_and(|age| age < DEFAULTS_PAUSE));
+            // The file is empty until the first attempt.
+            return self.file(layout).metadata().is_ok_and(|file| file.len() == 0 || !is_recent(&file));
+        }
         // Every server that has shared settings hands them to new machines, also one that was restored from a backup.
         let has_settings = || layout.shared_settings().exists() && layout.kubeconfig("operator").exists();
         self.file(layout).exists() || self == Task::Coordinate && has_settings()

@@ -8,6 +8,7 @@ pub mod forwarding;
 pub mod mounts;
 pub mod network;
 mod path;
+pub mod reachability;
 mod routes;
 pub mod slot;
 #[doc(hidden)]

@@ -1,15 +1,48 @@
-//! Removes what a tunnel process has left in the kernel. The process itself never does, so that its end exposes no traffic.
+//! What the encrypted network needs of a machine, and the removal of what a tunnel process has left in the kernel. The process itself
+//! removes nothing, so that its end exposes no traffic.
 
 use keelson_cli::{Error, Result};
 use keelson_mesh::{DEVICE, ROUTING_ID};
 use keelson_nftables::{Batch, Table};
 use netlink_packet_route::AddressFamily;
 use netlink_packet_route::rule::RuleAttribute;
+use rtnetlink::LinkWireguard;
 
 use super::network::{connect, remove_link, within};
 use super::routes;
 use crate::cluster::{Cluster, Layout, Network, namespace_file};
 use crate::files;
+
+/// The name of the link by which the kernel's support is tried.
+const TRIAL_LINK: &str = "keelson-wg-try";
+const OWN_CNI_CONFIGURATION: &str = "10-keelson.conflist";
+
+/// Fails if the machine could not encrypt the traffic of its pods.
+pub async fn check_support(layout: &Layout, cluster: &Cluster) -> Result<()> {
+    let configurations = files::names(&layout.node_state(&cluster.machine_name()).join("cni/net.d"));
+    let is_configuration = |name: &&String| [".conf", ".conflist", ".json"].iter().any(|ending| name.ends_with(ending));
+    if let Some(first) = configurations.iter().filter(is_configuration).min().filter(|it| *it != OWN_CNI_CONFIGURATION)
+    {
+        return Err(Error::new(format!("the CNI configuration {first} is in force, whose pods the tunnel may cut off"))
+            .hint("if it only adds to the built-in network, as Multus does: keelson up --encrypt-network; else --no-encrypt-network"));
+    }
+    check_kernel().await
+}
+
+/// Fails unless the kernel has WireGuard or TUN devices.
+pub async fn check_kernel() -> Result<()> {
+    if std::fs::File::open("/dev/net/tun").is_ok() {
+        return Ok(());
+    }
+    let links = connect()?;
+    remove_link(&links, TRIAL_LINK).await?;
+    if links.link().add(LinkWireguard::new(TRIAL_LINK).build()).execute().await.is_err() {
+        return Err(Error::new("the kernel has neither WireGuard nor /dev/net/tun").hint(
+            "load the module wireguard or tun; or do without encryption, on a server: keelson up --no-encrypt-network",
+        ));
+    }
+    remove_link(&links, TRIAL_LINK).await
+}
 
 /// No tunnel process may run. A machine that has never had encryption is left alone.
 pub async fn remove(layout: &Layout, cluster: &Cluster) -> Result<()> {

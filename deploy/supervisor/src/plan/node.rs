@@ -118,6 +118,7 @@ pub fn nodeagent(cluster: &Cluster, layout: &Layout, facts: &Facts, index: usize
         .path("cni-state-dir", state.join("cni/state"))
         .set("cni-bridge", bridge)
         .optional("wireguard", cluster.networking.is_encrypted().then_some(true))
+        .optional("drop-strangers", cluster.drops_strangers().then_some(true))
         .optional("default-external-ip", cluster.advertise_address.filter(|_| cluster.networking.is_encrypted()))
         .set("non-masquerade-cidr", cluster.ranges.pods)
         .traces(&agent_process(node));

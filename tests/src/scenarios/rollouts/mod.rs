@@ -1,5 +1,6 @@
 //! Upgrades and settings that reach all machines from one command.
 
+mod from_release;
 mod interruptions;
 mod settings;
 mod upgrades;
@@ -16,9 +17,14 @@ pub const SCENARIOS: [Scenario<World>; 2] = [
     Scenario::apart("fleet-upgrades", || on_machines(["alpha", "witness", "worker"], upgrades::story)).slow(),
 ];
 
-pub const LONG: Scenario<World> = Scenario::apart("fleet-interruptions", || {
-    on_machines(["node-1", "node-2", "node-3", "worker-1", "worker-2"], interruptions::story)
-});
+pub const LONG: [Scenario<World>; 2] = [
+    Scenario::apart("fleet-interruptions", || {
+        on_machines(["node-1", "node-2", "node-3", "worker-1", "worker-2"], interruptions::story)
+    }),
+    Scenario::apart("upgrade-from-the-last-release", || {
+        on_machines(["node-1", "second", "worker"], from_release::story)
+    }),
+];
 
 fn shell(line: &str) -> Result<()> {
     let output = run("sh", &["-ec", line], None)?;
@@ -45,6 +51,11 @@ fn own_keelson(machine: &Machine, words: &str) -> String {
 /// Installs Keelson, and runs `up` or `join` with it.
 pub fn set_up(machine: &Machine, words: &str) -> Result<String> {
     install(machine)?;
+    run_own(machine, words)
+}
+
+/// Runs `up` or `join` with the machine's own `keelson`.
+fn run_own(machine: &Machine, words: &str) -> Result<String> {
     let built = program("keelson")?.display().to_string();
     machine.shell(&machine.starting(words)?.replacen(&built, &path(machine, "bin/keelson"), 1))
 }
@@ -83,7 +94,12 @@ impl Release {
     fn runs_on(&self, machine: &Machine) -> Result<bool> {
         let mut seen = Vec::new();
         for process in machine.cluster.processes()?.into_iter().filter(|name| !name.starts_with("containerd")) {
-            let name = process.split('-').next().unwrap_or_default().replace("supervisor", "keelson");
+            let name = process
+                .split('-')
+                .next()
+                .unwrap_or_default()
+                .replace("supervisor", "keelson")
+                .replace("tunnel", "nodeagent");
             let running = std::fs::metadata(format!("/proc/{}/exe", machine.cluster.pid_of(&process)?))?;
             seen.push((running.len() == self.binary(&name).metadata()?.len(), process));
         }

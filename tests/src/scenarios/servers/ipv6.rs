@@ -14,7 +14,7 @@ pub fn added() -> Result<()> {
     on_machines(["alpha", "beta"], |fleet, machines| {
         give_addresses(fleet, machines)?;
         let [alpha, beta] = &*machines;
-        alpha.up()?;
+        alpha.start("up --no-encrypt-network")?;
         beta.join(alpha, "worker")?;
         load_image(machines)?;
         let old = start_pod(alpha, "old", "beta")?;

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use crate::harness::{Fleet, Machine, Result, Scenario, eventually, program};
 use crate::scenarios::World;
+use crate::scenarios::machines::until;
 use crate::scenarios::operations::local_backups::{local_backups, local_backups_hold};
 use crate::scenarios::operations::upgrades::{has_oldest_data, lay_oldest_data};
 use crate::scenarios::operations::{MARKED, SECRETS, assert_refused, call, create_marked_secret, store_holds};
@@ -82,15 +83,17 @@ fn turned_on_and_rotated_on_two_servers() -> Result<()> {
     let fleet = Fleet::new()?;
     let (first, second) = (fleet.machine("alpha")?, fleet.machine("beta")?);
     lay_oldest_data(&first)?;
+    // The cluster encrypts nothing by itself while the way back leads to binaries that could not decrypt it.
+    let previous = first.cluster.root().join("var/lib/keelson/programs/previous").display().to_string();
+    first.shell(&format!("mkdir -p {previous}; touch {previous}/formats"))?;
     first.up()?;
     for name in ["kept", "deleted"] {
         create_marked_secret(&first, name)?;
     }
     call(&first, "DELETE", &format!("{SECRETS}/deleted"), None)?;
     second.join(&first, "server")?;
-    assert!(store_holds(&first, MARKED)? && store_holds(&second, MARKED)?, "an upgrade alone encrypts nothing");
-    assert!(first.keelson("backup", &[])?.contains("Local backups are off"), "nor does it turn local backups on");
-    first.keelson("backup", &["--local=on"])?;
+    until(1, "needs that for a week", || Ok(first.keelson("status", &[]).unwrap_or_else(|error| error.to_string())))?;
+    assert!(store_holds(&first, MARKED)? && store_holds(&second, MARKED)?);
     eventually("a server that joins takes local backups", || match local_backups_hold(&second, MARKED)? {
         true => Ok(()),
         false => Err("not yet".into()),

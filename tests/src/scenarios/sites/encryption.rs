@@ -10,7 +10,7 @@ use super::{
 use crate::harness::{Fleet, Machine, Result, eventually};
 
 pub fn story(fleet: &Fleet, [server, worker]: &mut [Machine; 2]) -> Result<()> {
-    server.start(&format!("up {DUAL_STACK}"))?;
+    server.start(&format!("up --no-encrypt-network {DUAL_STACK}"))?;
     worker.join(server, "worker")?;
     push_image(server)?;
     let mut on_host = web_server("on-host", "worker");
@@ -23,6 +23,10 @@ pub fn story(fleet: &Fleet, [server, worker]: &mut [Machine; 2]) -> Result<()> {
     let capture = Capture::start(fleet, server)?;
     reaches(server, "near", &all)?;
     assert!(capture.has_the_word(fleet, server)?, "the capture shows nothing");
+    on_the_wire(fleet, &format!("ip route add 10.0.0.0/8 via {}", server.address))?;
+    a_neighbor_reaches_only_what_is_published(fleet, server)?;
+    only_nodes_send_vxlan(fleet, server, worker)?;
+    reaches(server, "near", &all)?;
 
     server.start("up --encrypt-network")?;
     shows_path(worker, "node-1", "direct")?;
@@ -44,6 +48,27 @@ pub fn story(fleet: &Fleet, [server, worker]: &mut [Machine; 2]) -> Result<()> {
     reaches(server, "near", &all)?;
     let state = worker.shell("ip link; ip rule; ip -6 rule; ip route show table all; nft list tables")?;
     assert!(!["keelson-wg", "proto 76", "lookup 76"].iter().any(|left| state.contains(left)), "{state}");
+    Ok(())
+}
+
+/// A neighbor and a pod send to the server's port, which records the sources that get past its filter.
+fn only_nodes_send_vxlan(fleet: &Fleet, server: &Machine, worker: &Machine) -> Result<()> {
+    server.shell("nft delete table ip keelson-strangers")?;
+    eventually("the filter is back", || {
+        server.shell("nft list table ip keelson-strangers | nft --check --file -; nft list table ip keelson-strangers")
+    })?;
+    server.shell(
+        "nft 'add table ip vxlan { set sources { type ipv4_addr; flags dynamic; }; \
+         chain in { type filter hook input priority 500; udp dport 4790 add @sources { ip saddr }; }; }'",
+    )?;
+    let send = format!("timeout 1 busybox nslookup -port=4790 name {} || true", server.address);
+    on_the_wire(fleet, &send)?;
+    in_pod(server, "far", &send)?;
+    assert!(!server.shell("nft list table ip vxlan")?.contains("elements"), "a stranger's datagram has arrived");
+    server.kubectl("label node worker keelson.dev/tunnel=always")?;
+    until(1, "keelson-vxlan", || worker.shell("ip route show proto 75"))?;
+    reaches(server, "near", &targets(server, "far")?)?;
+    assert!(server.shell("nft list table ip vxlan; nft delete table ip vxlan")?.contains(&worker.address));
     Ok(())
 }
 
@@ -114,7 +139,6 @@ fn nobody_sends_from_foreign_addresses(fleet: &Fleet, server: &Machine, worker: 
 
 /// The neighbor routes the cluster's ranges through the server.
 fn a_neighbor_reaches_only_what_is_published(fleet: &Fleet, server: &Machine) -> Result<()> {
-    on_the_wire(fleet, &format!("ip route add 10.0.0.0/8 via {}", server.address))?;
     on_the_wire(fleet, &download(&node_port(server, "node-1", "far")?))?;
     let mut attempts = vec!["dig +tries=1 +timeout=1 @10.96.0.10 kubernetes.default.svc.cluster.local".to_owned()];
     for name in ["near", "far"] {

@@ -1,6 +1,7 @@
 //! The encrypted network, and workers behind NAT. The wire stands for the internet, and somebody records it.
 
 mod cut_off;
+mod defaults;
 mod encryption;
 mod nat;
 mod reboot;
@@ -13,8 +14,13 @@ use super::World;
 use super::machines::{IMAGE, create, get, on_machines, on_the_wire};
 use crate::harness::{Background, Fleet, Machine, Result, Scenario, WIRE_MAC, busybox, eventually};
 
-pub const SCENARIOS: [Scenario<World>; 4] = [
+pub const SCENARIOS: [Scenario<World>; 6] = [
     Scenario::apart("network-is-encrypted", || on_machines(["node-1", "worker"], encryption::story)),
+    Scenario::apart("new-clusters-encrypt", || on_machines(["node-1", "worker"], defaults::of_a_new_cluster)).slow(),
+    Scenario::apart("upgraded-clusters-encrypt", || {
+        on_machines(["node-1", "worker"], defaults::of_an_upgraded_cluster)
+    })
+    .slow(),
     Scenario::apart("sites-behind-nat", || on_machines(["node-1", "home", "attic", "branch", "private"], nat::story))
         .slow(),
     Scenario::apart("a-site-is-cut-off", || on_machines(["node-1", "home", "attic"], cut_off::story)).slow(),

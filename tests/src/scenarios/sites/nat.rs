@@ -21,7 +21,7 @@ pub fn story(fleet: &Fleet, [server, home, attic, branch, private]: &mut [Machin
     fleet.put_behind(&home_router, attic, "192.168.1.3")?;
     fleet.put_behind(&branch_router, branch, "192.168.1.2")?;
     let _far_away = SlowLink::to(fleet, &branch_router, Duration::from_millis(40), 100)?;
-    server.start(&format!("up {DUAL_STACK}"))?;
+    server.start(&format!("up --no-encrypt-network {DUAL_STACK}"))?;
     refused(home.join(server, "worker"), "--encrypt-network");
     server.start("up --encrypt-network")?;
     // Only the ports that the manual names are open.

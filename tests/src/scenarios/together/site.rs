@@ -56,7 +56,7 @@ impl Site {
         let flag = |is_on: bool, flag: &'static str| if is_on { flag } else { "" };
         first.start(&format!(
             "up {} {}",
-            flag(features.encryption, "--encrypt-network"),
+            flag(!features.encryption, "--no-encrypt-network"),
             flag(features.dual_stack, DUAL_STACK)
         ))?;
         if features.witness {

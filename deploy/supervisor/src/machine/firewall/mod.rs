@@ -22,7 +22,7 @@ use openings::Closed;
 pub use openings::{foreign_rules, has_legacy};
 
 /// What the CNI plugin, the agent and the proxy put into the network where they run; a node's namespace takes its own with it.
-const NODE_TABLES: [&str; 9] = [
+const NODE_TABLES: [&str; 11] = [
     "keelson-cni",
     "keelson-dns",
     "keelson-fenced",
@@ -32,7 +32,10 @@ const NODE_TABLES: [&str; 9] = [
     "keelson-policies6",
     "keelson-policies-interim",
     "keelson-pod-ports",
+    STRANGERS_TABLE,
+    super::reachability::TABLE,
 ];
+const STRANGERS_TABLE: &str = "keelson-strangers";
 const FAMILIES: [&str; 3] = ["ip", "ip6", "bridge"];
 
 /// Where nodes and pods have their addresses, as far as the machine forwards for them.
@@ -143,12 +146,23 @@ pub fn remove(cluster: &Cluster) -> Result<()> {
     }
     barriers::take_back(&rules_name(cluster)).map_err(|error| Error::tried("close the firewall again", error))?;
     openings::remove_from_legacy(&rules_name(cluster))?;
+    remove_tables(&tables);
+    Ok(())
+}
+
+/// Removes the agent's filter of strangers, for a release that would not keep it current. No agent that writes it may run.
+pub fn admit_strangers(cluster: &Cluster) {
+    if cluster.drops_strangers() {
+        remove_tables(&[STRANGERS_TABLE.to_owned()]);
+    }
+}
+
+fn remove_tables(tables: &[String]) {
     for family in FAMILIES {
         // Made first, so that each can be deleted. An error says that the kernel has no such family.
         let each = tables.iter().map(|table| format!("add table {family} {table}\ndelete table {family} {table}\n"));
         let _ = nft(&each.collect::<String>());
     }
-    Ok(())
 }
 
 /// Makes what is missing. A firewall that stays closed is no reason not to start: [`problems`] names it.
@@ -164,7 +178,7 @@ pub fn ensure(cluster: &Cluster) -> Result<()> {
 /// What is for a Service and has not found it on the node goes nowhere, also while the node has no rules for Services yet.
 ///
 /// Nodes in namespaces reach what the machine reaches, also past firewalls of others. To pods they speak under their own
-/// addresses.
+/// addresses. The machine's neighbors cannot route to their pods.
 fn write_table(cluster: &Cluster) -> Result<()> {
     nft(&table_families(cluster).map(|family| script(cluster, family)).collect::<String>())
 }
@@ -187,9 +201,13 @@ fn script(cluster: &Cluster, family: Family) -> String {
         }
         Network::Namespaces => {
             let subnet = cluster.gateway(family).trunc();
+            let bridge = cluster.bridge();
+            let from_neighbors =
+                |range| format!("\nmeta iiftype ether iifname != {bridge} {ip} daddr {range} ct state new drop");
+            let strangers = String::from_iter(pods.into_iter().chain(services).map(from_neighbors));
             let pods = pods.map(|range| format!(", {range}")).unwrap_or_default();
             let masquerade = format!("{ip} saddr {subnet} {ip} daddr != {{ {subnet}{pods} }} masquerade");
-            chain("forward", "filter", "filter", drop(&format!("iifname {}", cluster.bridge())))
+            chain("forward", "filter", "filter", drop(&format!("iifname {bridge}")) + &strangers)
                 + &chain("postrouting", "nat", "srcnat", masquerade)
         }
     };
