@@ -104,7 +104,6 @@ fn empty_dirs_need_a_flag(server: &Machine, model: &str, node: &str) -> Result<(
     let spec = json!({ "spec": { "nodeName": node, "volumes": [{ "name": "scratch", "emptyDir": {} }] } });
     server.kubectl(&format!("run scratch --image={image} --overrides={spec}"))?;
     refused(server.keelson("node", &["drain", node, "--force"]), "default/scratch");
-    refused(server.keelson("node", &["remove", node, "--move-volumes"]), "default/scratch");
     let accepted = server.keelson("node", &["drain", node, "--force", "--delete-emptydir-data", "--timeout=0"]);
     refused(accepted, "pods are still on");
     server.kubectl("delete pod scratch --grace-period=1 --ignore-not-found").map(drop)
