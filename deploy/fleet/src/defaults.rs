@@ -97,11 +97,11 @@ pub fn pending(layout: &Layout, cluster: &Cluster, nodes: &[Node]) -> Result<Vec
     Ok(all.into_iter().filter_map(|(default, is_pending)| is_pending.then_some(default)).collect())
 }
 
-/// Has the supervisor run the task, if the cluster lacks a default.
+/// Has the supervisor run the task, unless the cluster is seen to have all defaults.
 pub async fn wake(layout: &Layout, cluster: &Cluster) -> Result<()> {
-    match pending(layout, cluster, &api::nodes(&api::client(layout)?).await?)?.is_empty() {
-        true => Ok(()),
-        false => files::write(&Task::Defaults.file(layout), b"", 0o600),
+    match api::nodes(&api::client(layout)?).await.and_then(|nodes| pending(layout, cluster, &nodes)) {
+        Ok(lacking) if lacking.is_empty() => Ok(()),
+        _ => files::write(&Task::Defaults.file(layout), b"", 0o600),
     }
 }
 
