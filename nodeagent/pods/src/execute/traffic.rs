@@ -16,8 +16,6 @@ const ENDPOINT_REMOVAL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Extra wait after the endpoints are removed, so that the last connections are accepted and a virtual IP can follow the
 /// endpoints.
 const SETTLE_TIME: Duration = Duration::from_millis(300);
-/// The same where a process carries the tunnel's packets. On a busy node, the last connections wait in its queue.
-const SETTLE_TIME_IN_USERSPACE: Duration = Duration::from_secs(1);
 
 impl Job {
     /// Waits until the proxies no longer send connections to a deleted pod that a Service selects. Runs before an app
@@ -31,11 +29,9 @@ impl Job {
             return;
         }
         let timeout = ENDPOINT_REMOVAL_TIMEOUT.min(grace / 2);
-        let tunnel = self.context.wireguard.as_ref().and_then(|wireguard| wireguard.report());
-        let settle_time = if tunnel.is_some_and(|it| !it.in_kernel) { SETTLE_TIME_IN_USERSPACE } else { SETTLE_TIME };
         let wait = async {
             if endpoints::await_removal(&self.context.client, namespace, spec::uid(pod), timeout).await {
-                tokio::time::sleep(settle_time).await;
+                tokio::time::sleep(SETTLE_TIME).await;
             }
         };
         if tokio::time::timeout(timeout, wait).await.is_err() {
