@@ -1,14 +1,18 @@
 //! The kernel's side of the proxy: everything here waits for the kernel, so it has a thread while it works.
 
 use std::collections::{BTreeSet, HashSet};
+use std::time::Duration;
 
 use ipnet::IpNet;
-use keelson_nftables::conntrack::{self, Which};
+use keelson_nftables::conntrack::{self, Flow, Which};
 use keelson_nftables::{Connection, Error, IpVersion, Monitor};
 
 use super::frontend::{Frontend, Protocol, Route};
 use super::same_bridge::SameBridge;
 use super::table::{Kernel, Layout, NAME};
+
+/// How long a handshake with an endpoint that has been taken out may still succeed. A client repeats its SYN after one second.
+const HANDSHAKE_TIME: Duration = Duration::from_millis(500);
 
 pub struct Tables {
     connection: Connection,
@@ -92,6 +96,7 @@ impl Tables {
                 false if ours().next().is_some() => Which::Unanswered,
                 false => continue,
             };
+            let mut handshakes = Vec::new();
             let forgotten = conntrack::forget(kernel.version().family(), which, |flow| {
                 let Some(protocol) = Protocol::ALL.into_iter().find(|protocol| protocol.number() == flow.protocol)
                 else {
@@ -99,16 +104,39 @@ impl Tables {
                 };
                 let frontend = Frontend { address: flow.destination.ip(), protocol, port: flow.destination.port() };
                 // A connection that was made ends by itself.
-                (protocol == Protocol::Udp || !flow.answered)
+                let is_lost = (protocol == Protocol::Udp || !flow.answered)
                     && frontends.contains(&frontend)
-                    && kernel.is_lost(&frontend, &flow.server)
+                    && kernel.is_lost(&frontend, &flow.server);
+                let may_get_reply = protocol != Protocol::Udp && flow.server != flow.destination;
+                handshakes.extend((is_lost && may_get_reply).then_some(*flow));
+                is_lost && !may_get_reply
             })?;
+            forget_unless_answered(kernel.version(), handshakes)?;
             if forgotten > 0 {
                 tracing::debug!(forgotten, "deleted stale conntrack entries");
             }
         }
         Ok(())
     }
+}
+
+/// Forgets those of the handshakes that still have no reply after [`HANDSHAKE_TIME`], and returns at once.
+///
+/// An endpoint that is taken out still replies for a moment. If its reply is on the way when the kernel forgets the connection, the
+/// client's next packet goes to another endpoint, which resets it.
+fn forget_unless_answered(version: IpVersion, handshakes: Vec<Flow>) -> Result<(), Error> {
+    if handshakes.is_empty() {
+        return Ok(());
+    }
+    let ends = |flow: &Flow| (flow.protocol, flow.client, flow.destination, flow.server);
+    let waiting: HashSet<_> = handshakes.iter().map(ends).collect();
+    let forget = move || {
+        std::thread::sleep(HANDSHAKE_TIME);
+        if let Err(error) = conntrack::forget(version.family(), Which::Unanswered, |it| waiting.contains(&ends(it))) {
+            tracing::warn!(%error, "clients may wait for endpoints that are gone");
+        }
+    };
+    Ok(std::thread::Builder::new().spawn(forget).map(drop)?)
 }
 
 /// Whether somebody else has changed our tables. `port` is [`Tables::port`].

@@ -9,16 +9,12 @@ use crate::scenarios::machines::{create, deployment, get, load_image, on_machine
 
 const NODE_PORT: u16 = 30080;
 
-/// The network is plain here. Through WireGuard in userspace, a busy machine resets about one in 30,000 connections, for a cause that is
-/// not known. [`long`] has the default network, and shows that.
 pub fn quick() -> Result<()> {
-    on_machines(["alpha", "beta", "gamma"], |fleet, machines| {
-        rollouts_and_drains(fleet, machines, "up --no-encrypt-network", 3, 1)
-    })
+    on_machines(["alpha", "beta", "gamma"], |fleet, machines| rollouts_and_drains(fleet, machines, 3, 1))
 }
 
 pub fn long() -> Result<()> {
-    on_machines(["alpha", "beta", "gamma"], |fleet, machines| rollouts_and_drains(fleet, machines, "up", 100, 10))
+    on_machines(["alpha", "beta", "gamma"], |fleet, machines| rollouts_and_drains(fleet, machines, 100, 10))
 }
 
 /// The Deployment `web`, whose pods are Ready when they listen.
@@ -40,9 +36,9 @@ pub fn only_pod(server: &Machine) -> Result<(String, String)> {
     })
 }
 
-fn rollouts_and_drains(fleet: &Fleet, machines: &[Machine; 3], up: &str, rollouts: usize, drains: usize) -> Result<()> {
+fn rollouts_and_drains(fleet: &Fleet, machines: &[Machine; 3], rollouts: usize, drains: usize) -> Result<()> {
     let server = &machines[0];
-    server.start(up)?;
+    server.up()?;
     // A second server, because each API server knows only its own proxies.
     machines[1].join(server, "server")?;
     machines[2].join(server, "worker")?;

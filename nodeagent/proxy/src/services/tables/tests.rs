@@ -208,7 +208,9 @@ fn who_tries_to_reach_an_endpoint_that_is_gone_is_sent_elsewhere(ip: IpVersion) 
         while !is_trying() {
             assert!(!client.is_finished(), "the client has given up");
         }
+        let changed = std::time::Instant::now();
         tables.apply(Work::Some(vec![(frontend(ip, WEB), Some(route(pods(ip, &[5]))))])).expect("written");
+        assert!(is_trying() || changed.elapsed() >= HANDSHAKE_TIME, "a reply that is on its way would be cut off");
         client
     });
     assert_eq!(client.join().expect("no panic").expect("a response"), "a answers 10.244.0.1");
