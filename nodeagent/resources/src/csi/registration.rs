@@ -78,11 +78,25 @@ impl Csi {
         let is_stale = known.plugins.len() < before || known.announced.as_ref() != Some(&node_uid);
         let new: Vec<Socket> =
             sockets.difference(&known.others).filter(|socket| !known.plugins.contains_key(socket)).cloned().collect();
-        let meet = |socket: Socket| async move { (timeout(TIMEOUT, self.meet(&socket.1)).await, socket) };
+        let meet = |socket: Socket| async move {
+            match PluginInfo::of(&socket.1).await {
+                Ok(info) => Ok((timeout(TIMEOUT, self.meet(&socket.1, info)).await, socket)),
+                Err(error) => Err((error, socket)),
+            }
+        };
         let mut met: FuturesUnordered<_> = new.into_iter().map(meet).collect();
         let mut is_settled = true;
         self.offer(known);
-        while let Some((driver, socket)) = met.next().await {
+        while let Some(meeting) = met.next().await {
+            let (driver, socket) = match meeting {
+                Ok(met) => met,
+                // Nobody is told: a plugin that has taken over a dead socket's name meanwhile would end at this news.
+                Err((error, socket)) => {
+                    tracing::warn!(socket = %socket.1.display(), %error, "cannot register a plugin");
+                    is_settled = false;
+                    continue;
+                }
+            };
             let outcome = match driver {
                 Ok(Ok(Some(driver))) => self.admit(known, &socket, driver).await,
                 Ok(Ok(None)) => {
@@ -114,8 +128,7 @@ impl Csi {
         is_settled && told.is_ok()
     }
 
-    async fn meet(&self, socket: &Path) -> Result<Option<Driver>, BoxError> {
-        let info = PluginInfo::of(socket).await?;
+    async fn meet(&self, socket: &Path, info: PluginInfo) -> Result<Option<Driver>, BoxError> {
         match info.kind.as_str() {
             registry::CSI_PLUGIN => {}
             registry::DEVICE_PLUGIN | registry::DRA_PLUGIN => return Ok(None),
