@@ -1,6 +1,6 @@
 //! Clients that connect again and again while a test does something, and count what fails.
 
-use std::io::{Read, Write};
+use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -13,7 +13,7 @@ const PAUSE: Duration = Duration::from_millis(10);
 
 #[derive(Clone, Copy)]
 pub enum Attempt {
-    /// A TCP handshake, given up after this time.
+    /// A TCP handshake, given up after this time. What becomes of the connection afterwards does not count.
     Connect(Duration),
     /// `GET /`, which has to get 200.
     Request,
@@ -37,7 +37,13 @@ impl Attempt {
     pub fn make(self, target: SocketAddr) -> Result<()> {
         const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
         let mut stream = match self {
-            Attempt::Connect(timeout) => return Ok(TcpStream::connect_timeout(&target, timeout).map(drop)?),
+            Attempt::Connect(timeout) => {
+                return match TcpStream::connect_timeout(&target, timeout) {
+                    // Only an established connection is reset. A handshake that gets a reset is refused.
+                    Err(error) if error.kind() != ErrorKind::ConnectionReset => Err(error.into()),
+                    _ => Ok(()),
+                };
+            }
             Attempt::Request => TcpStream::connect_timeout(&target, REQUEST_TIMEOUT)?,
         };
         stream.set_read_timeout(Some(REQUEST_TIMEOUT))?;
