@@ -1,25 +1,25 @@
 //! The server without listeners, sockets or threads: its watch cache, and the whole way of a call on the gRPC port.
 //!
-//! For `tests/simulation`; not a stable interface.
+//! For `tests/simulation`.
 
 use std::sync::Arc;
 
 use futures::stream::BoxStream;
-use keelson_process::Process;
+use keelson_process::{BoxError, Process};
 use keelson_wire::api::{CallRequest, CallResponse, WatchRequest, WatchResponse};
 use tonic::transport::{Channel, Endpoint};
 
 use crate::authorization::Modes;
 use crate::cache::{Cache, Memory};
-use crate::listeners::calls::Calls;
 use crate::listeners::gate::Gate;
+use crate::listeners::grpc::calls::Calls;
 use crate::metrics::Metrics;
 use crate::pipeline::{Limits, Pipeline};
 use crate::registry::Registry;
 use crate::server::Parts;
 use crate::storage::{Endpoints, Store, StoreTls};
 use crate::user::User;
-use crate::{Error, Options, admission, basics, bootstrap, kinds};
+use crate::{Options, admission, basics, bootstrap, kinds};
 
 pub struct Server(Calls);
 
@@ -32,7 +32,7 @@ impl Server {
         options: &Options,
         process: &Process,
         connect: Box<dyn Fn(&Endpoint) -> Channel + Send + Sync>,
-    ) -> Result<Server, Error> {
+    ) -> Result<Server, BoxError> {
         let (metrics, registry) = (Metrics::new(&process.metrics), Registry::new(kinds::all()));
         // Their tasks fail only by a panic, which the caller sees for itself.
         let store = Store::start(Endpoints::new(&options.etcd_servers, &StoreTls::default())?.through(connect), drop);
@@ -41,14 +41,7 @@ impl Server {
             (Memory::new(options.scratch_dir.clone(), options.machine_memory), process.health.check("etcd"));
         let cache = Cache::start(&registry, &store, metrics.clone(), memory, check, || drop(filled), drop);
         let authorizer = Modes::configured(Default::default(), &registry, &cache);
-        let ground = Parts::load(options, Default::default())?.assemble(
-            options,
-            registry,
-            store,
-            cache,
-            authorizer,
-            Default::default(),
-        );
+        let ground = Parts::load(options)?.assemble(options, registry, store, cache, authorizer, Default::default());
         let limits = Limits::new(options.max_requests_inflight, options.max_mutating_requests_inflight);
         let pipeline = Arc::new(Pipeline { ground, admission: admission::chain(), metrics, limits });
         let _ = fill.await;

@@ -11,7 +11,9 @@ use ipnet::IpNet;
 use keelson_objects::quantity::Quantity;
 use keelson_process::TelemetryOptions;
 
-/// Keelson's API server: Kubernetes' API over an etcd v3 store
+use crate::{admission, authentication, authorization, encryption, listeners::gate};
+
+/// Keelson's API server: the Kubernetes API on an etcd v3 store
 #[derive(Debug, Clone, Parser)]
 #[command(name = "apiserver", version = keelson_process::version::text())]
 #[group(id = "apiserver-options")]
@@ -97,9 +99,9 @@ pub struct Options {
     #[arg(long, default_value = "8760h", value_parser = keelson_objects::durations::parse)]
     pub cluster_signing_duration: Duration,
 
-    /// CIDR range from which Services get their cluster IPs
-    #[arg(long, default_value = "10.96.0.0/16")]
-    pub service_cluster_ip_range: IpNet,
+    /// CIDR range from which Services get their cluster IPs. For dual stack, one of each address family, the primary one first
+    #[arg(long, default_value = "10.96.0.0/16", value_delimiter = ',', action = ArgAction::Set)]
+    pub service_cluster_ip_range: Vec<IpNet>,
 
     /// IP address of the cluster DNS, within the Service range. The Service kube-system/kube-dns is created with it
     #[arg(long, value_name = "ADDRESS")]
@@ -159,9 +161,67 @@ pub struct Options {
 
     #[command(flatten)]
     pub telemetry: TelemetryOptions,
+
+    /// Ports for Services of the types NodePort and LoadBalancer, with both ends.
+    #[arg(long, value_name = "FIRST-LAST", default_value_t)]
+    pub(crate) service_node_port_range: crate::port_range::PortRange,
+
+    #[command(flatten)]
+    pub(crate) authentication: authentication::flags::Flags,
+
+    #[command(flatten)]
+    pub(crate) authorization: authorization::flags::Flags,
+
+    #[command(flatten)]
+    pub(crate) admission: admission::flags::Flags,
+
+    #[command(flatten)]
+    pub(crate) encryption: encryption::flags::Flags,
+
+    /// Start although other API servers could not read this one's Secrets, or this one theirs, as when encryption is turned off
+    #[arg(long)]
+    pub(crate) skip_encryption_check: bool,
+
+    /// Only check whether a new API server with these flags and those of the store could read each other's Secrets
+    #[arg(long)]
+    pub(crate) compare_encryption: bool,
+
+    /// Only write the objects of the standard input into the store, for `keelson import`
+    #[arg(long, hide = true)]
+    pub(crate) import: bool,
+
+    #[command(flatten)]
+    pub(crate) gate: gate::Flags,
+
+    /// IP address that one of the API servers with this flag holds at a time, on its interface in the same subnet
+    #[arg(long, value_name = "ADDRESS")]
+    pub(crate) virtual_ip: Option<std::net::IpAddr>,
+
+    /// Where this server has routes to pods: `host`, or the file of a network namespace. Without it, webhooks, extension API servers and
+    /// proxies reach pods only through their node agents
+    #[arg(long, value_name = "host|PATH")]
+    pub(crate) pod_network: Option<crate::reach::PodNetwork>,
+
+    #[command(flatten)]
+    pub(crate) monitoring: crate::monitoring::Flags,
+
+    #[command(flatten)]
+    pub(crate) history: crate::history::Flags,
 }
 
 impl Options {
+    /// Returns the primary range of Services and, in a dual-stack cluster, that of the other address family.
+    pub(crate) fn service_cidrs(&self) -> Result<(IpNet, Option<IpNet>), &'static str> {
+        match self.service_cluster_ip_range[..] {
+            [only] => Ok((only, None)),
+            [first, second] if first.addr().is_ipv4() != second.addr().is_ipv4() => Ok((first, Some(second))),
+            [_, _] => {
+                Err("--service-cluster-ip-range[0] and --service-cluster-ip-range[1] must be of different IP family")
+            }
+            _ => Err("--service-cluster-ip-range must not contain more than two entries"),
+        }
+    }
+
     /// `--advertise-address`, the bind address if pods can reach it, or the address that the host's default route uses.
     pub fn advertised(&self) -> IpAddr {
         self.advertise_address
@@ -169,7 +229,7 @@ impl Options {
                 let address = self.bind_address;
                 (!address.is_unspecified() && !address.is_loopback()).then_some(address)
             })
-            .or_else(|| host_address(self.service_cluster_ip_range))
+            .or_else(|| host_address(*self.service_cluster_ip_range.first()?))
             .unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST))
     }
 }

@@ -4,15 +4,33 @@
 
 use std::process::ExitCode;
 
+use keelson_process::{BoxError, Process};
+
+use crate::{Options, server};
+
 pub fn process() -> ExitCode {
     if let Some(outcome) = crate::check_encryption::if_asked().or_else(crate::import::check_if_asked) {
         return outcome;
     }
-    let command_line: crate::CommandLine = keelson_process::configuration::parse();
-    let mut telemetry = command_line.options.telemetry.clone();
-    telemetry.log_level = crate::log_filter::with_crates(&telemetry.log_level);
+    let options: Options = keelson_process::configuration::parse();
+    let telemetry = options.telemetry.clone();
     keelson_process::main("apiserver", &telemetry, |process| {
         keelson_process::descriptors::raise_limit();
-        command_line.run(process, Box::new(drop))
+        run(options, process)
     })
+}
+
+/// Serves, unless a flag asks for a task that needs only the store.
+async fn run(options: Options, process: Process) -> Result<(), BoxError> {
+    if options.compare_encryption && options.skip_encryption_check {
+        return Ok(());
+    }
+    if options.compare_encryption {
+        let store = server::open_store(&options, &process).await?;
+        return Ok(crate::listeners::peer_encryption::before_joining(&store).await?);
+    }
+    if options.import {
+        return crate::import::load(&server::open_store(&options, &process).await?).await;
+    }
+    server::run(options, process, Box::new(drop)).await
 }

@@ -3,33 +3,32 @@
 use std::{net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
 use futures::{StreamExt as _, future::LocalBoxFuture, stream::FuturesUnordered};
+use ipnet::IpNet;
 use keelson_process::{
-    Process,
+    BoxError, Process,
     identity::{self, ClientAuth, TlsFiles},
     supervised,
 };
 
 use crate::{
-    admission, aggregation, authentication,
+    admission, aggregation,
     authentication::{Authenticator, Issuer, Verifier},
-    authorization::{self, Modes},
+    authorization::Modes,
     basics, bootstrap,
     cache::{Cache, Memory},
     cluster::Shared,
     credentials,
     custom::Custom,
-    encryption::{self, Encryption, StoredResource},
+    encryption::{Encryption, StoredResource},
+    explain::Explain,
     kinds, last_copies,
-    listeners::{
-        self,
-        gate::{self, Gate},
-    },
+    listeners::{self, gate::Gate},
     metrics::Metrics,
     monitoring::{self, Monitoring},
     options::Options,
     pipeline::{Limits, Pipeline},
     quota,
-    reach::{PodNetwork, Reach},
+    reach::Reach,
     registry::Registry,
     repair, restored, roles,
     settings::{Settings, Trusted},
@@ -38,19 +37,13 @@ use crate::{
 };
 
 #[derive(Debug, thiserror::Error)]
-pub enum Error {
-    #[error(transparent)]
-    Store(#[from] storage::ConfigurationError),
-    #[error(transparent)]
-    Authentication(#[from] authentication::Error),
+enum Error {
     #[error("cannot read {0}: {1}")]
     Read(PathBuf, std::io::Error),
     #[error("the TLS configuration of the REST port is not usable: {0}")]
-    Tls(#[from] identity::Error),
+    Tls(#[source] identity::Error),
     #[error("cannot listen for the REST API at {0}: {1}")]
     Bind(SocketAddr, std::io::Error),
-    #[error(transparent)]
-    Grpc(#[from] listeners::grpc::Error),
 }
 
 /// Where a running server listens.
@@ -60,39 +53,17 @@ pub struct Addresses {
     pub grpc: SocketAddr,
 }
 
-/// What the flags beyond [`Options`] come to, with their files read.
-#[derive(Default)]
-pub(crate) struct Security {
-    pub node_ports: crate::port_range::PortRange,
-    pub second_service_cidr: Option<ipnet::IpNet>,
-    pub authentication: authentication::flags::Config,
-    pub authorization: authorization::flags::Config,
-    pub admission: admission::flags::Config,
-    pub encryption: encryption::flags::Config,
-    pub skips_encryption_check: bool,
-    pub gate: gate::Config,
-    pub virtual_ip: Option<std::net::IpAddr>,
-    pub pod_network: Option<PodNetwork>,
-    pub relays: Vec<monitoring::Relay>,
-    pub history: Option<crate::history::Config>,
-}
+/// Serves until the process is asked to stop. `listening` is told the addresses, which matters where ports are chosen freely.
+pub async fn run(options: Options, process: Process, listening: Box<dyn FnOnce(Addresses)>) -> Result<(), BoxError> {
+    // Files are read before anything is started, so that a wrong one ends the process at once.
+    let pipeline_parts = Parts::load(&options)?;
+    let authorization = options.authorization.load()?;
+    let admission = options.admission.load()?;
+    let encryption = options.encryption.load()?;
+    let mut gate = options.gate.load()?;
+    gate.explain = Explain::new(options.telemetry.trace_dir.as_deref());
+    let history = options.history.load()?;
 
-/// Serves until the process is asked to stop, with the defaults for all flags that [`Options`] does not have.
-pub async fn run(options: Options, process: Process) -> Result<(), Error> {
-    run_with(options, process, |_| {}).await
-}
-
-/// The same; `listening` is told the addresses, which matters where ports are chosen freely.
-pub async fn run_with(options: Options, process: Process, listening: impl FnOnce(Addresses)) -> Result<(), Error> {
-    serve(options, Security::default(), process, Box::new(listening)).await
-}
-
-pub(crate) async fn serve(
-    options: Options,
-    security: Security,
-    process: Process,
-    listening: Box<dyn FnOnce(Addresses) + '_>,
-) -> Result<(), Error> {
     let store_check = process.health.check("etcd");
     let cache_check = process.health.check("informer-sync");
     let roles_check = process.health.check("poststarthook/rbac/bootstrap-roles");
@@ -100,16 +71,13 @@ pub(crate) async fn serve(
     let definitions_check = process.health.check("poststarthook/crd-informer-synced");
     let objects_check = process.health.check("poststarthook/start-system-namespaces-controller");
 
-    let pipeline_parts = Parts::load(&options, security.authentication)?;
     let metrics = Metrics::new(&process.metrics);
     let fail = |process: &Process| {
         let shutdown = process.shutdown.clone();
         move |cause: String| shutdown.fail(cause)
     };
-    let mut registry = Registry::new(kinds::all());
-    registry.node_ports = security.node_ports;
-    registry.second_service_cidr = security.second_service_cidr;
-    let encryption = Encryption::start(security.encryption, stored_resources(&registry), &process).await;
+    let registry = Registry::new(kinds::all());
+    let encryption = Encryption::start(encryption, stored_resources(&registry), &process).await;
     let store = Store::start(store_endpoints(&options)?, fail(&process)).encrypted(encryption);
     let (filled, fill) = tokio::sync::oneshot::channel();
     let ready = move || {
@@ -121,10 +89,17 @@ pub(crate) async fn serve(
         let interval = Duration::from_secs(options.etcd_compaction_interval);
         keelson_process::spawn(crate::storage::compaction::run(store.clone(), cache.clone(), interval));
     }
-    let authorizer = Modes::configured(security.authorization, &registry, &cache);
+    let authorizer = Modes::configured(authorization, &registry, &cache);
     let pipeline = Arc::new(Pipeline {
-        ground: pipeline_parts.assemble(&options, registry, store, cache, authorizer, Reach::new(security.pod_network)),
-        admission: admission::configured_chain(security.admission),
+        ground: pipeline_parts.assemble(
+            &options,
+            registry,
+            store,
+            cache,
+            authorizer,
+            Reach::new(options.pod_network.clone()),
+        ),
+        admission: admission::configured_chain(admission),
         metrics,
         limits: Limits::new(options.max_requests_inflight, options.max_mutating_requests_inflight),
     });
@@ -133,7 +108,7 @@ pub(crate) async fn serve(
         _ = fill => {}
         () = process.shutdown.begun() => return Ok(()),
     }
-    if !security.skips_encryption_check {
+    if !options.skip_encryption_check {
         let own = SocketAddr::new(options.advertised(), options.secure_port);
         listeners::peer_encryption::at_start(&pipeline.store, own, &process.shutdown).await;
         if process.shutdown.has_begun() {
@@ -152,14 +127,12 @@ pub(crate) async fn serve(
         () = process.shutdown.begun() => return Ok(()),
     };
 
-    let history = security
-        .history
-        .map(|config| crate::history::History::new(config, &cluster, crate::custom::kinds_of, &process.metrics));
-    let mut gate = security.gate;
+    let history =
+        history.map(|config| crate::history::History::new(config, &cluster, crate::custom::kinds_of, &process.metrics));
     gate.history = history.clone();
     let gate = Gate::new(pipeline.clone(), gate);
     let files = TlsFiles::new(&options.client_ca_file, &options.tls_cert_file, &options.tls_private_key_file);
-    let tls = files.server_config(ClientAuth::Optional)?;
+    let tls = files.server_config(ClientAuth::Optional).map_err(Error::Tls)?;
     let workers = match options.workers {
         0 => std::thread::available_parallelism().map_or(2, std::num::NonZero::get),
         workers => workers,
@@ -168,12 +141,15 @@ pub(crate) async fn serve(
     let mut rest = listeners::rest::Listener::bind(address, tls, gate.clone(), process.clone(), workers)
         .map_err(|error| Error::Bind(address, error))?;
     let address = SocketAddr::new(options.bind_address, options.grpc_port);
-    let grpc = listeners::grpc::serve_through(address, &files, gate.clone(), process.shutdown.clone()).await?;
+    let grpc = listeners::grpc::serve(address, &files, gate.clone(), process.shutdown.clone()).await?;
     monitoring::stored::register(&process.metrics, &pipeline);
-    let monitoring = Monitoring::open_through(gate.clone(), security.relays, (options.bind_address, &files)).await?;
+    let monitoring =
+        Monitoring::open(gate.clone(), options.monitoring.clone().relays(), (options.bind_address, &files))
+            .await
+            .map_err(Error::Tls)?;
     tracing::info!(rest = %rest.address, %grpc, "serving");
     listening(Addresses { rest: rest.address, grpc });
-    let virtual_ip = crate::virtual_ip::VirtualIp::start(security.virtual_ip, files.clone());
+    let virtual_ip = crate::virtual_ip::VirtualIp::start(options.virtual_ip, files.clone());
 
     // Each loop is an actor of its own: one that panics is started anew, and the server goes on. One more is one more line.
     let actors: Vec<LocalBoxFuture<'_, ()>> = vec![
@@ -182,7 +158,7 @@ pub(crate) async fn serve(
         Box::pin(gate.keep(|| fairness_check.set_ok())),
         Box::pin(pipeline.authenticator.keep(&cluster)),
         Box::pin(supervised!("system-objects", bootstrap::keep(&pipeline, || objects_check.set_ok()))),
-        Box::pin(supervised!("kubernetes-endpoints", crate::peers::keep(&pipeline, security.virtual_ip))),
+        Box::pin(supervised!("kubernetes-endpoints", crate::peers::keep(&pipeline, options.virtual_ip))),
         Box::pin(supervised!("virtual-ip-health", virtual_ip.keep(&process.health))),
         Box::pin(supervised!("default-objects", basics::keep(&cluster))),
         Box::pin(supervised!("metrics-ports", monitoring.keep())),
@@ -219,11 +195,8 @@ fn store_endpoints(options: &Options) -> Result<Endpoints, storage::Configuratio
 }
 
 /// Connects to the store, for a run that serves nothing.
-pub(crate) async fn open_store(
-    options: &Options,
-    config: encryption::flags::Config,
-    process: &Process,
-) -> Result<Store, Error> {
+pub(crate) async fn open_store(options: &Options, process: &Process) -> Result<Store, BoxError> {
+    let config = options.encryption.load()?;
     let encryption = Encryption::start(config, stored_resources(&Registry::new(kinds::all())), process).await;
     Ok(Store::start(store_endpoints(options)?, drop).encrypted(encryption))
 }
@@ -233,10 +206,13 @@ pub(crate) struct Parts {
     authenticator: Authenticator,
     issuer: Option<Issuer>,
     trusted: Trusted,
+    service_cidrs: (IpNet, Option<IpNet>),
 }
 
 impl Parts {
-    pub(crate) fn load(options: &Options, authentication: authentication::flags::Config) -> Result<Parts, Error> {
+    pub(crate) fn load(options: &Options) -> Result<Parts, BoxError> {
+        let service_cidrs = options.service_cidrs()?;
+        let authentication = options.authentication.load()?;
         let issuer_name = options.service_account_issuer.clone();
         let mut keys: Vec<PathBuf> = options.service_account_key_file.clone();
         if keys.is_empty() {
@@ -259,7 +235,7 @@ impl Parts {
             proxy_names: options.requestheader_allowed_names.clone(),
         };
         let authenticator = Authenticator::new(options.token_auth_file.as_ref(), verifier)?.configured(authentication);
-        Ok(Parts { authenticator, issuer, trusted })
+        Ok(Parts { authenticator, issuer, trusted, service_cidrs })
     }
 
     pub(crate) fn assemble(
@@ -272,7 +248,9 @@ impl Parts {
         reach: Reach,
     ) -> Shared {
         let settings = Settings {
-            service_cidr: options.service_cluster_ip_range,
+            service_cidr: self.service_cidrs.0,
+            second_service_cidr: self.service_cidrs.1,
+            node_ports: options.service_node_port_range,
             cluster_dns: options.cluster_dns,
             advertise_address: options.advertised(),
             secure_port: options.secure_port,

@@ -13,13 +13,10 @@ mod cluster;
 mod error;
 mod forecast;
 mod framework;
-#[doc(hidden)]
-pub mod log_filter;
 mod network;
 mod objects;
 mod options;
 mod registry;
-mod released;
 mod volumes;
 mod workloads;
 
@@ -40,11 +37,9 @@ use registry::Prepared;
 const KNOCK: Duration = Duration::from_millis(100);
 
 /// The process, here and not in `main.rs`: an async function is compiled in the crate that awaits it.
-#[doc(hidden)]
 pub fn process() -> std::process::ExitCode {
     let options: Options = keelson_process::configuration::parse();
-    let mut telemetry = options.telemetry.clone();
-    telemetry.log_level = log_filter::with_groups(&telemetry.log_level);
+    let telemetry = options.telemetry.clone();
     keelson_process::main("controllers", &telemetry, |process| run(options, process))
 }
 

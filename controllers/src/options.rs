@@ -10,8 +10,6 @@ use keelson_client::leader::{LeaderOptions, unique_identity};
 use keelson_objects::durations;
 use keelson_process::TelemetryOptions;
 
-use crate::released::ClusterCidrs;
-
 /// Runs the controllers of a cluster.
 #[derive(Clone, Debug, Parser)]
 #[command(name = "controllers", version = keelson_process::version::text(), args_override_self = true)]
@@ -129,13 +127,9 @@ pub struct Nodes {
     #[arg(long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub allocate_node_cidrs: bool,
 
-    // Before `cluster_cidr`, which takes the first value and discards the rest.
-    #[command(flatten)]
-    cluster_cidrs: ClusterCidrs,
-
     /// CIDR range of the cluster's pods. For dual stack, one of each address family, the primary one first.
-    #[arg(long, default_value = "10.244.0.0/16", value_delimiter = ',')]
-    pub cluster_cidr: IpNet,
+    #[arg(long, default_value = "10.244.0.0/16", value_delimiter = ',', action = ArgAction::Set)]
+    cluster_cidr: Vec<IpNet>,
 
     /// Prefix length of a node's pod CIDR in the primary address family; 24 for IPv4 and 64 for IPv6 by default.
     #[arg(long)]
@@ -187,12 +181,8 @@ pub struct Nodes {
 }
 
 impl Nodes {
-    pub fn mask(&self) -> u8 {
-        self.mask_in(self.cluster_cidr)
-    }
-
     fn mask_in(&self, range: IpNet) -> u8 {
-        let of_primary = self.node_cidr_mask_size.filter(|_| range == self.cluster_cidr);
+        let of_primary = self.node_cidr_mask_size.filter(|_| self.cluster_cidr.first() == Some(&range));
         match range {
             IpNet::V4(_) => self.node_cidr_mask_size_ipv4.or(of_primary).unwrap_or(24),
             IpNet::V6(_) => self.node_cidr_mask_size_ipv6.or(of_primary).unwrap_or(64),
@@ -201,8 +191,7 @@ impl Nodes {
 
     /// The ranges of pods, the primary one first, each with the prefix length of a node's part.
     pub(crate) fn ranges(&self) -> impl Iterator<Item = (IpNet, u8)> {
-        let further = self.cluster_cidrs.0.iter().skip(1).map(|range| (*range, self.mask_in(*range)));
-        [(self.cluster_cidr, self.mask())].into_iter().chain(further)
+        self.cluster_cidr.iter().map(|range| (*range, self.mask_in(*range)))
     }
 }
 
@@ -367,7 +356,7 @@ mod tests {
         ]);
         assert!(!options.leader_election.leader_elect && options.nodes.allocate_node_cidrs);
         assert_eq!(options.nodes.node_monitor_grace_period, Duration::from_secs(40));
-        assert_eq!(options.nodes.mask(), 24);
+        assert_eq!(Vec::from_iter(options.nodes.ranges().map(|(_, mask)| mask)), [24]);
         assert_eq!(options.health_address(), None);
     }
 }

@@ -30,7 +30,6 @@ pub fn process() -> ExitCode {
         Ok(options) => options,
         Err(error) => error.exit(),
     };
-    let mut telemetry = options.telemetry.clone();
-    telemetry.log_level = crate::log_filter::with_crates(&telemetry.log_level);
+    let telemetry = options.telemetry.clone();
     keelson_process::main("nodeagent", &telemetry, |process| crate::run::run(options, process))
 }

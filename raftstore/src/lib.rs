@@ -6,7 +6,6 @@
 
 mod backup;
 pub mod bootstrap;
-mod command_line;
 mod defragmentation;
 pub mod disk;
 mod failpoints;
@@ -28,8 +27,7 @@ mod repair;
 mod simulation;
 mod watch;
 
-pub use member::{Running, run, start};
-pub use options::{CompactionMode, InitialState, Options};
+use options::{CompactionMode, InitialState, Options};
 
 /// The process: what its flags say, until it is asked to end.
 pub fn process() -> std::process::ExitCode {
@@ -39,7 +37,7 @@ pub fn process() -> std::process::ExitCode {
     if let Some(command) = offline::Command::given() {
         return offline::run(command);
     }
-    let command_line::CommandLine { options, member_record, witness } = keelson_process::configuration::parse();
+    let options: Options = keelson_process::configuration::parse();
     let mut telemetry = options.telemetry.clone();
     // What openraft and sled call information is for their developers, and a member that is away is worth one line, not
     // one for each attempt. A filter of the operator's own is left alone.
@@ -48,7 +46,7 @@ pub fn process() -> std::process::ExitCode {
         telemetry.log_level.push_str(",openraft::engine::handler::replication_handler=error");
         telemetry.log_level.push_str(",openraft::core::heartbeat=error,sled=warn");
     }
-    keelson_process::main("raftstore", &telemetry, |process| member::run_with(options, member_record, witness, process))
+    keelson_process::main("raftstore", &telemetry, |process| member::run(options, process))
 }
 
 /// Why a member cannot start or cannot go on.
@@ -67,7 +65,3 @@ pub enum Error {
     #[error("stopped before it took part")]
     Stopped,
 }
-
-// Its name in earlier releases.
-#[doc(hidden)]
-pub use rejection as refusal;

@@ -31,48 +31,23 @@ const PEER_CONNECTIONS: usize = 256;
 const LEASE_TURN: Duration = Duration::from_millis(500);
 const HOUSEKEEPING_TURN: Duration = Duration::from_secs(1);
 
-/// A member that runs, until its process' shutdown.
-pub struct Running {
-    consensus: Arc<Consensus>,
-    /// Where the client listeners are, in the flags' order: a port 0 was chosen by the kernel.
-    pub client_addresses: Vec<SocketAddr>,
-}
-
 /// Runs a member until the process is asked to end, or until it can go on no longer.
 pub async fn run(options: Options, process: Process) -> Result<(), Error> {
-    run_with(options, None, false, process).await
-}
-
-pub(crate) async fn run_with(
-    options: Options,
-    record: Option<PathBuf>,
-    is_witness: bool,
-    process: Process,
-) -> Result<(), Error> {
-    let running = match start_with(options, record, is_witness, &process).await {
+    let consensus = match start(options, &process).await {
         // It was told to stop before it took part.
         Err(Error::Stopped) => return Ok(()),
         started => started?,
     };
-    running.until_ended(&process.shutdown).await
+    until_ended(&consensus, &process.shutdown).await
 }
 
 /// Starts a member and returns when clients can use it.
-pub async fn start(options: Options, process: &Process) -> Result<Running, Error> {
-    start_with(options, None, false, process).await
-}
-
-async fn start_with(
-    options: Options,
-    record: Option<PathBuf>,
-    is_witness: bool,
-    process: &Process,
-) -> Result<Running, Error> {
+async fn start(options: Options, process: &Process) -> Result<Arc<Consensus>, Error> {
     let ready = process.health.check("store");
     serve_metrics(&options, process).await?;
     let data_dir = options.data_dir.clone().unwrap_or_else(|| PathBuf::from(format!("{}.raftstore", options.name)));
     let peer_tls = peer_client_tls(&options)?;
-    let record = RecordFile::open(record.unwrap_or_else(|| data_dir.join("record.json")))?;
+    let record = RecordFile::open(options.member_record.clone().unwrap_or_else(|| data_dir.join("record.json")))?;
     let entrance = Entrance::default();
     let descriptors = usize::try_from(raise_limit()).unwrap_or(usize::MAX);
     let promises = Promises::new();
@@ -106,7 +81,7 @@ async fn start_with(
         kept_entries: options.snapshot_catchup_entries,
     };
     let consensus = Consensus::start(settings, log, machine, dialer).await?;
-    if is_witness {
+    if options.witness {
         consensus.act_as_witness();
     }
     consensus.watch_for_leader_exit();
@@ -124,7 +99,7 @@ async fn start_with(
     tokio::select! {
         recovered = recover(&consensus) => recovered?,
         cause = consensus.failed() => return Err(Error::Consensus(cause)),
-        () = process.shutdown.begun() => return Ok(Running { consensus, client_addresses: Vec::new() }),
+        () = process.shutdown.begun() => return Ok(consensus),
     }
     spawn_until_shutdown(process, promises.open(consensus.clone()));
     record.update(&consensus, instance).await;
@@ -149,7 +124,7 @@ async fn start_with(
     keelson_process::spawn(async move { supervised!("introduction", introduce(&own, &attributes, &shutdown)).await });
     ready.set_ok();
     tracing::info!(?client_addresses, "ready for clients");
-    Ok(Running { consensus, client_addresses })
+    Ok(consensus)
 }
 
 /// A task that went on would keep the database open.
@@ -158,23 +133,21 @@ fn spawn_until_shutdown(process: &Process, task: impl Future<Output = ()> + Send
     keelson_process::spawn(async move { shutdown.token().run_until_cancelled(task).await });
 }
 
-impl Running {
-    /// Waits for the end and takes the member apart in order.
-    pub async fn until_ended(self, shutdown: &Shutdown) -> Result<(), Error> {
-        let outcome = tokio::select! {
-            () = shutdown.begun() => Ok(()),
-            cause = self.consensus.failed() => Err(Error::Consensus(cause)),
-        };
-        shutdown.begin();
-        self.consensus.stop().await;
-        let machine = self.consensus.machine().clone();
-        if outcome.is_ok()
-            && let Ok(Err(error)) = keelson_process::spawn_blocking(move || machine.checkpoint()).await
-        {
-            tracing::warn!(%error, "the last checkpoint failed; the log has everything");
-        }
-        outcome
+/// Waits for the end and takes the member apart in order.
+async fn until_ended(consensus: &Consensus, shutdown: &Shutdown) -> Result<(), Error> {
+    let outcome = tokio::select! {
+        () = shutdown.begun() => Ok(()),
+        cause = consensus.failed() => Err(Error::Consensus(cause)),
+    };
+    shutdown.begin();
+    consensus.stop().await;
+    let machine = consensus.machine().clone();
+    if outcome.is_ok()
+        && let Ok(Err(error)) = keelson_process::spawn_blocking(move || machine.checkpoint()).await
+    {
+        tracing::warn!(%error, "the last checkpoint failed; the log has everything");
     }
+    outcome
 }
 
 async fn recover(consensus: &Consensus) -> Result<(), Error> {

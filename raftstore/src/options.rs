@@ -127,6 +127,15 @@ pub struct Options {
     #[arg(long, value_delimiter = ',', action = ArgAction::Set)]
     pub peer_cert_allowed_cn: Vec<String>,
 
+    /// File in which the member notes its ID and the other members. Outside --data-dir, it keeps a member whose disk did not mount from
+    /// starting empty [default: record.json in --data-dir].
+    #[arg(long, value_name = "FILE")]
+    pub member_record: Option<PathBuf>,
+    /// Vote and keep the data, but lead only until another member has caught up. The client URLs are advertised with the prefix
+    /// `witness+`, so that clients do not take them for endpoints.
+    #[arg(long, num_args = 0..=1, require_equals = true, default_value_t = false, default_missing_value = "true", action = ArgAction::Set)]
+    pub witness: bool,
+
     #[command(flatten)]
     pub telemetry: TelemetryOptions,
 }

@@ -123,6 +123,3 @@ pub fn still_does(cluster: &ClusterState, pod: &PodInfo, node: &str) -> bool {
 
 #[cfg(test)]
 mod tests;
-
-#[doc(hidden)]
-pub use crate::released::Choices;

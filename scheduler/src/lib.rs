@@ -25,7 +25,6 @@ pub mod preempt;
 mod process;
 pub mod profile;
 pub mod queue;
-mod released;
 mod reservations;
 mod run;
 pub mod scores;
@@ -34,6 +33,5 @@ mod service;
 mod testing;
 
 pub use options::Options;
-#[doc(hidden)]
 pub use process::process;
 pub use run::{Error, run};

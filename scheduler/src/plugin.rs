@@ -14,6 +14,7 @@ pub enum Plugin {
     VolumeBinding,
     PodTopologySpread,
     InterPodAffinity,
+    DynamicResources,
     /// A server beside the scheduler.
     Extender,
 }

@@ -1,7 +1,5 @@
 //! What the tests that cross processes share: a cluster of real processes, real containers, a real registry, kubectl.
 
 pub mod harness;
-mod released;
 pub mod scenarios;
-#[doc(hidden)]
 pub mod suite;

@@ -7,7 +7,6 @@
 mod always_deny;
 mod always_pull_images;
 mod asked;
-#[doc(hidden)]
 pub mod assumed;
 mod certificate_approval;
 mod certificate_signing;
@@ -42,7 +41,6 @@ mod policies;
 mod priority;
 pub mod quota;
 mod registration;
-mod released;
 mod resource_quota;
 mod role_escalation;
 mod runtime_class;
@@ -75,8 +73,6 @@ use serde_json::Value;
 
 use crate::cache::Entry;
 use crate::pipeline::{Attributes, Chain, Operation};
-#[doc(hidden)]
-pub use released::default_chain;
 
 /// The name of the pod subresource that adds ephemeral containers.
 const EPHEMERAL_CONTAINERS: &str = "ephemeralcontainers";

@@ -1,4 +1,4 @@
-//! How the servers' automatic backups are doing, as each supervisor says in a Lease. Internal to Keelson.
+//! How the servers' automatic backups are doing, as each supervisor says in a Lease.
 
 use keelson_objects::{keys, meta};
 use serde_json::Value;

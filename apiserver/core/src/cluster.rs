@@ -108,13 +108,12 @@ impl Cluster {
 
     /// The ranges of Services: one for each address family, the primary one first.
     pub fn service_cidrs(&self) -> Vec<ipnet::IpNet> {
-        [self.settings().service_cidr].into_iter().chain(self.registry().second_service_cidr).collect()
+        [self.settings().service_cidr].into_iter().chain(self.settings().second_service_cidr).collect()
     }
 
     /// From which Services get their node ports.
-    #[doc(hidden)]
     pub fn node_port_range(&self) -> PortRange {
-        self.registry().node_ports
+        self.settings().node_ports
     }
 
     pub fn cache(&self) -> &Cache {
@@ -249,7 +248,3 @@ impl Cluster {
         self.0.clone().admit(request, body).await
     }
 }
-
-// Its name in earlier releases.
-#[doc(hidden)]
-pub use Shared as Ground;

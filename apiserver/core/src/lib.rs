@@ -13,7 +13,6 @@
 pub mod audit;
 pub mod authentication;
 pub mod authorization;
-#[doc(hidden)]
 pub mod backups;
 pub mod cache;
 pub mod caller;
@@ -22,26 +21,19 @@ pub mod cluster;
 pub mod defaults;
 pub mod expiring;
 pub mod metrics;
-#[doc(hidden)]
 pub mod observed;
 pub mod pipeline;
 pub mod port_range;
 pub mod query;
 pub mod reach;
 pub mod registry;
-mod released;
 pub mod request;
 pub mod request_info;
 pub mod settings;
 pub mod tables;
-#[doc(hidden)]
 pub mod turns;
 pub mod user;
 pub mod yielding;
 
 use apiserver_storage as storage;
 use apiserver_validation::{self as validation, conditions, config_file, fields, pods};
-
-// Its name in earlier releases.
-#[doc(hidden)]
-pub use yielding as courtesy;

@@ -114,7 +114,3 @@ impl Reply {
         Reply { code, content: Content::Object(bytes), warnings: Vec::new() }
     }
 }
-
-// Its name in earlier releases.
-#[doc(hidden)]
-pub use Reply as Answer;

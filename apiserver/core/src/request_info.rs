@@ -15,7 +15,6 @@ use crate::request::{Body, Request};
 use crate::user::User;
 
 /// Where Keelson's own API begins.
-#[doc(hidden)]
 pub const PREFIX: &str = "/keelson/v1/";
 
 /// The resource that a request names. What it does not name is empty.

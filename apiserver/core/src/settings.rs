@@ -6,9 +6,16 @@ use std::path::PathBuf;
 use ipnet::IpNet;
 use keelson_process::identity::TlsFiles;
 
+use crate::port_range::PortRange;
+
 #[derive(Debug, Clone)]
 pub struct Settings {
+    /// The primary range of Services.
     pub service_cidr: IpNet,
+    /// The range of the other address family, in a dual-stack cluster.
+    pub second_service_cidr: Option<IpNet>,
+    /// The range from which Services get their node ports.
+    pub node_ports: PortRange,
     /// Where the cluster's DNS responds.
     pub cluster_dns: Option<IpAddr>,
     /// Where the API is reached from the cluster; the endpoint of the `kubernetes` Service.

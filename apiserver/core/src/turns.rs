@@ -1,4 +1,4 @@
-//! A queue for costly work, such as a plan or a query of the history, in which tenants take turns. Internal to Keelson.
+//! A queue for costly work, such as a plan or a query of the history, in which tenants take turns.
 //!
 //! The gate does not bound such work: it goes on after its client has left, and its seats are free again then.
 

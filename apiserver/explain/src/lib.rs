@@ -32,7 +32,6 @@ pub use plan::plan;
 pub use trace::trace;
 pub use view::spans::for_server as spans;
 pub use why::why;
-#[doc(hidden)]
 pub use {backups::backups, flows::flows, view::machines::ask_supervisor, view::servers::for_server as observed};
 
 /// What the handlers share.
@@ -40,7 +39,6 @@ pub use {backups::backups, flows::flows, view::machines::ask_supervisor, view::s
 pub struct Explain {
     /// Below it are the span files of this machine's processes.
     traces: Option<PathBuf>,
-    #[doc(hidden)]
     pub history: Option<Arc<apiserver_history::History>>,
     pub advisers: Arc<advisers::Advisers>,
 }

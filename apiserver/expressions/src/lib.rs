@@ -21,7 +21,6 @@
 mod authorizer;
 mod conditions;
 mod known;
-mod released;
 pub mod rules;
 mod run;
 mod schemas;

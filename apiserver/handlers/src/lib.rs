@@ -8,10 +8,8 @@
 #![forbid(unsafe_code)]
 
 pub mod aggregation;
-#[doc(hidden)]
 pub mod images;
 pub mod measurements;
-pub mod presence;
 pub mod proxy;
 pub mod reviews;
 pub mod streams;

@@ -78,7 +78,6 @@ pub(super) async fn moment(history: &Arc<History>, view: &Arc<View>, when: When)
 /// Returns about when the store wrote a revision that the history does not record, in seconds since the epoch.
 ///
 /// That is the time of the next record, if few revisions lie between. Heartbeats take revisions too, so those few are minutes at most.
-#[doc(hidden)]
 pub async fn time_near(history: &Arc<History>, cluster: &Cluster, revision: i64) -> Result<Option<i64>, StatusError> {
     const MAX_REVISIONS_BETWEEN: i64 = 200;
     let view = history.view(cluster).await?;

@@ -5,14 +5,14 @@ use serde_json::Value;
 
 use super::pod::template;
 use crate::fields::Fields;
-use crate::registry::{ScalePaths, Subresource};
+use crate::registry::{ScaleFields, Subresource};
 use crate::validation::{Errors, Path, selectors};
 
 pub fn scale() -> Subresource {
-    Subresource::scale(ScalePaths {
-        spec_replicas: &["spec", "replicas"],
-        status_replicas: &["status", "replicas"],
-        selector: &["spec", "selector"],
+    Subresource::scale(ScaleFields {
+        spec_replicas: "spec.replicas".into(),
+        status_replicas: "status.replicas".into(),
+        selector: "spec.selector".into(),
     })
 }
 

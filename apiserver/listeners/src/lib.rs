@@ -14,7 +14,6 @@ mod keelson;
 mod messages;
 pub mod monitoring;
 mod pages;
-#[doc(hidden)]
 pub mod peer_encryption;
 pub mod peers;
 pub mod rest;
@@ -28,7 +27,3 @@ use apiserver_explain as explain;
 use apiserver_handlers::{aggregation, proxy, streams};
 use apiserver_storage as storage;
 use apiserver_validation::{amounts, config_file, fields};
-
-// Their paths in earlier releases.
-#[doc(hidden)]
-pub use {grpc::calls, peers as fellows};

@@ -1,4 +1,4 @@
-//! An API server does not start beside others whose Secrets it cannot read, or that could not read its own. Internal to Keelson.
+//! An API server does not start beside others whose Secrets it cannot read, or that could not read its own.
 //!
 //! Each server keeps its [samples](crate::storage::encryption::agreement) on its Lease. A server that is alone is not checked: it
 //! starts with Secrets whose key is lost, so that they can be replaced.

@@ -154,8 +154,7 @@ pub fn with_tls(endpoint: Endpoint, tls: ClientTlsConfig) -> Result<Endpoint, to
     endpoint.tls_config(tls)
 }
 
-/// Does the same for a `tls` that names no CA itself. Internal.
-#[doc(hidden)]
+/// Does the same for a `tls` that names no CA itself.
 pub fn with_tls_trusting(
     endpoint: Endpoint,
     tls: ClientTlsConfig,

@@ -1,4 +1,4 @@
-//! What is wrong with the store, for `keelson why`. Internal to Keelson.
+//! What is wrong with the store, for `keelson why`.
 
 use keelson_wire::etcdserverpb::maintenance_client::MaintenanceClient;
 use keelson_wire::etcdserverpb::{AlarmRequest, AlarmType};
@@ -22,7 +22,6 @@ pub struct Health {
 
 impl Store {
     /// Without `names_members` only one member is asked, and only for the alarms.
-    #[doc(hidden)]
     pub async fn health(&self, names_members: bool) -> Result<Health, Error> {
         let mut client = MaintenanceClient::new(self.endpoints.connect().await?.channel);
         let raised = client.alarm(AlarmRequest::default()).await.map_err(|status| Error::from_status(&status))?;

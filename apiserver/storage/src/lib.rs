@@ -21,7 +21,6 @@ pub mod encryption;
 mod endpoints;
 mod error;
 mod extra_operation;
-#[doc(hidden)]
 pub mod health;
 mod leases;
 pub mod members;
@@ -47,7 +46,6 @@ use tokio::sync::{mpsc, oneshot};
 pub use encrypted::decryption_error;
 use encryption::Encryption;
 pub use encryption::undecryptable;
-#[doc(hidden)]
 pub use endpoints::connect_by_tcp;
 pub use endpoints::{ConfigurationError, Connection, Endpoints, StoreTls};
 pub use endpoints::{with_tls, with_tls_trusting};
@@ -268,8 +266,7 @@ impl Store {
         self.transact(write, write.to_marked(keelson_wire::RENEWAL), None).await
     }
 
-    /// Internal to Keelson. As [`commit_by`](Self::commit_by), for a write that a full store is to take from its reserve.
-    #[doc(hidden)]
+    /// As [`commit_by`](Self::commit_by), for a write that a full store is to take from its reserve.
     pub async fn commit_essential(&self, write: &Write, author: Option<&author::Author>) -> Result<Outcome, Error> {
         self.transact(write, write.to_marked(keelson_wire::ESSENTIAL), author).await
     }
@@ -314,7 +311,3 @@ impl Store {
         tokio::time::timeout(DEADLINE, attempts).await.unwrap_or(Err(Error::TimedOut))
     }
 }
-
-// Its name in earlier releases.
-#[doc(hidden)]
-pub use ExtraOperation as Companion;

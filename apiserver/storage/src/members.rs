@@ -38,7 +38,6 @@ impl Store {
     }
 
     /// Has each member connect to the others. Paths to a member that does not respond are left out, because it may be down.
-    #[doc(hidden)]
     pub async fn member_paths(&self) -> Vec<Path> {
         let members = self.list_members().await.ok().filter(|members| members.len() > 1).unwrap_or_default();
         let probes = members.into_iter().map(|member| async move {

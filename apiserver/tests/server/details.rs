@@ -1,6 +1,6 @@
 //! Small things that clients rely on. What is expected is what a kube-apiserver returns.
 
-use apiserver::{cache, registry::Kind};
+use apiserver_core::{cache, registry::Kind};
 use http::Method;
 use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};

@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-use apiserver::{Addresses, CommandLine};
+use apiserver::Addresses;
 use clap::Parser;
 use http::{Method, Request, StatusCode};
 use http_body_util::{BodyExt, Full};
@@ -162,7 +162,7 @@ async fn serve(
         "--token-auth-file",
         &file("tokens.csv"),
     ];
-    let command_line = CommandLine::parse_from(common.into_iter().chain(flags.iter().map(String::as_str)));
+    let options = apiserver::Options::parse_from(common.into_iter().chain(flags.iter().map(String::as_str)));
     let (told, addresses) = tokio::sync::oneshot::channel();
     let shutdown = shutdown.clone();
     let server = std::thread::spawn(move || {
@@ -173,7 +173,7 @@ async fn serve(
             let listening = |addresses| {
                 let _ = told.send(addresses);
             };
-            command_line.run(process, Box::new(listening)).await.expect("the server runs");
+            apiserver::run(options, process, Box::new(listening)).await.expect("the server runs");
         });
     });
     let addresses = tokio::time::timeout(Duration::from_secs(60), addresses)

@@ -32,7 +32,6 @@ mod memory;
 mod patch_types;
 mod policies;
 mod rbac;
-mod released;
 mod rest;
 mod second_apply;
 mod service_account_tokens;

@@ -38,7 +38,6 @@ pub fn set(status: &mut Value, mut condition: Value, now: &str) {
 }
 
 /// Validates a list of `metav1.Condition`.
-#[doc(hidden)]
 pub fn validate(conditions: &[Value], path: &Path, errors: &mut Errors) {
     let mut types = HashSet::new();
     for (index, condition) in conditions.iter().enumerate() {

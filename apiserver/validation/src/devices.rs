@@ -7,10 +7,7 @@ use super::{Errors, Path, lists, meta, names};
 use crate::fields::Fields;
 
 /// The limit for each list of requests, selectors, constraints and configurations.
-#[doc(hidden)]
 pub const MAX_LIST_ITEMS: usize = 32;
-/// The released name of that limit.
-pub const MOST: usize = MAX_LIST_ITEMS;
 const MAX_ALTERNATIVES: usize = 8;
 const MAX_TOLERATIONS: usize = 16;
 const TAINT_EFFECTS: [&str; 3] = ["NoExecute", "NoSchedule", "None"];
@@ -54,7 +51,6 @@ pub fn label(item: &Value, field: &str, path: &Path, errors: &mut Errors) {
 }
 
 /// Validates the taint of a device or of a DeviceTaintRule.
-#[doc(hidden)]
 pub fn taint(taint: &Value, path: &Path, errors: &mut Errors) {
     meta::label_name(taint.text("key"), &path.child("key"), errors);
     errors.messages(&path.child("value"), taint.text("value"), names::label_value(taint.text("value")));

@@ -20,7 +20,6 @@ impl Errors {
     }
 
     /// What the check finds.
-    #[doc(hidden)]
     pub fn of(check: impl FnOnce(&mut Errors)) -> Vec<FieldError> {
         let mut errors = Errors::new();
         check(&mut errors);

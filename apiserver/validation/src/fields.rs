@@ -10,7 +10,6 @@ use serde_json::{Map, Value};
 static NULL: Value = Value::Null;
 
 /// For `deserialize_with`, at a list that Go writes as `null` when it is empty.
-#[doc(hidden)]
 pub fn null_as_empty<'de, D: Deserializer<'de>, Item: Deserialize<'de>>(from: D) -> Result<Vec<Item>, D::Error> {
     Option::deserialize(from).map(Option::unwrap_or_default)
 }

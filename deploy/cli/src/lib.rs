@@ -1,9 +1,7 @@
 //! What of the `keelson` command works from a kubeconfig, on any system: `why`, `plan`, `trace`, the history and the web page.
-//! Internal: nothing here is promised to other programs.
 //!
 //! The errors and the output of all of `keelson` are here too. Whatever differs between systems is in [`platform`].
 
-#![doc(hidden)]
 #![forbid(unsafe_code)]
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 

@@ -5,9 +5,8 @@
 //! So no server is special, and each can be upgraded or lose its power. A machine carries out its order as a [`job`] of its own,
 //! and undoes a failed change without anybody's help, because the change may have broken the store or the network.
 //!
-//! The supervisor runs this code as `keelson fleet`. Internal: nothing here is promised to other programs.
+//! The supervisor runs this code as `keelson fleet`.
 
-#![doc(hidden)]
 #![forbid(unsafe_code)]
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 

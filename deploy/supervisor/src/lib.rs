@@ -1,8 +1,7 @@
-//! The supervisor of a machine, with all that it keeps running. Internal: nothing here is promised to other programs.
+//! The supervisor of a machine, with all that it keeps running.
 //!
 //! [`daemon`] is its process. The commands of `keelson` work with the same settings, keys and processes, and find them here.
 
-#![doc(hidden)]
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 
 pub mod api;

@@ -61,12 +61,10 @@ impl Error {
     }
 
     /// Whether a call got no response, so that it may or may not have taken effect.
-    #[doc(hidden)]
     pub fn is_inconclusive(&self) -> bool {
         matches!(self, Error::Containerd { status, .. } if is_inconclusive(status))
     }
 
-    #[doc(hidden)]
     pub fn io(action: &'static str, path: impl AsRef<std::path::Path>) -> impl FnOnce(io::Error) -> Error {
         let path = path.as_ref().display().to_string();
         move |source| Error::Io { action, source: name_lack_of_inodes(source, path.as_ref()), path }

@@ -11,6 +11,5 @@ mod serve;
 mod sync;
 
 pub use options::Options;
-#[doc(hidden)]
 pub use process::process;
 pub use run::{Error, run};

@@ -101,13 +101,11 @@ impl Damage {
         self.state.lock().stalled.retain(|[namespace, name, _]| (namespace.as_str(), name.as_str()) != pod);
     }
 
-    #[doc(hidden)]
     pub fn set_shortages(&self, shortages: Vec<Shortage>) {
         self.state.lock().shortages = shortages;
     }
 
     /// Returns what the Node's conditions have only in words, or not at all.
-    #[doc(hidden)]
     pub fn findings(&self) -> Vec<Finding> {
         let state = self.state.lock();
         let stalled =

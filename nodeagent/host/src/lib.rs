@@ -2,8 +2,6 @@
 //!
 //! The crate is internal: only what `nodeagent` exports is offered to other programs.
 
-#![doc(hidden)]
-
 pub mod damage;
 pub mod fairness;
 pub mod helpers;
@@ -17,7 +15,6 @@ pub mod network;
 pub mod percent;
 pub mod private_directory;
 pub mod redaction;
-mod released;
 pub mod resources;
 pub mod untrusted;
 pub mod watch_file;

@@ -2,8 +2,6 @@
 //!
 //! The crate is internal: only what `nodeagent` exports is offered to other programs.
 
-#![doc(hidden)]
-
 mod access;
 pub mod blobs;
 mod documents;

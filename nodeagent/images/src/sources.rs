@@ -23,7 +23,6 @@ pub struct Registries {
 
 impl Registries {
     /// The node's own credentials for `host/path`.
-    #[doc(hidden)]
     #[keelson_process::boxed]
     pub async fn credentials(&self, repository: &str) -> Vec<RegistryAuth> {
         [pull_secrets::of_files(&self.config_files, repository), self.providers.credentials(repository).await].concat()

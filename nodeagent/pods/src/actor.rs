@@ -144,10 +144,6 @@ struct Task {
     _handle: AbortOnDropHandle<()>,
 }
 
-// Its name in earlier releases.
-#[doc(hidden)]
-pub use PodActor as PodRole;
-
 impl Role for PodActor {
     type Mail = Message;
 
@@ -406,7 +402,7 @@ impl PodActor {
             if let Some(saver) = saver {
                 saver.flush().await;
             }
-            job.run_with(action, ensured_image).await
+            job.run(action, ensured_image).await
         });
     }
 

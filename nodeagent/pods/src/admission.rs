@@ -137,7 +137,3 @@ fn unenforceable_selinux(pod: &Pod, host: Host<'_>) -> Option<Reason> {
     let message = "Cannot enforce seLinuxOptions: Keelson gives containers no SELinux labels. Remove them from the pod";
     (host.selinux && asks_for_label).then(|| Reason::new("SELinux", message))
 }
-
-// Its name in earlier releases.
-#[doc(hidden)]
-pub use rejection as refusal;

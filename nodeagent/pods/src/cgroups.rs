@@ -22,13 +22,11 @@ pub fn parent(root: &str, pod: &Pod) -> String {
 }
 
 /// The cgroup of all pods together.
-#[doc(hidden)]
 pub fn of_all(root: &str) -> String {
     group(root, Class::Guaranteed)
 }
 
 /// The settings of a group that has so many thousandths of a CPU, and no limits.
-#[doc(hidden)]
 pub fn weight(cpu_request: i64) -> Resources {
     settings(cpu_request, None, None)
 }

@@ -34,49 +34,34 @@ use crate::retry::rejections::Rejections;
 #[derive(Clone)]
 pub struct Context {
     inner: Arc<Parts>,
-    #[doc(hidden)]
     pub devices: Arc<Devices>,
-    #[doc(hidden)]
     pub cpus: Arc<nodeagent_resources::cpus::Manager>,
     /// The bytes of swap that pods share. It is zero under `NoSwap`.
-    #[doc(hidden)]
     pub swap_for_pods: i64,
     /// Of pods that device plugins rejected, after they were admitted.
     pub(crate) late_rejections: Arc<Mutex<Rejections>>,
-    #[doc(hidden)]
     pub lease_gate: Arc<LeaseGate>,
-    #[doc(hidden)]
     pub provision: Arc<Provision>,
     /// The certificates of pods, by UID.
     pub(crate) certificates: Arc<Mutex<HashMap<String, Arc<Certificates>>>>,
     /// The node's last disk pressure was for want of inodes.
-    #[doc(hidden)]
     pub lacks_inodes: Arc<AtomicBool>,
     /// Every new pod gets a pause container.
-    #[doc(hidden)]
     pub pause_containers: bool,
     /// The runtime handler of pods that name no RuntimeClass. The empty name stands for runc.
-    #[doc(hidden)]
     pub default_runtime: String,
     /// The cluster's Nodes, once the agent watches them.
-    #[doc(hidden)]
     pub nodes: Option<Informer<Node>>,
     /// The pushed images, once the agent watches them.
-    #[doc(hidden)]
     pub pushed: Option<Arc<crate::pushed::Holder>>,
-    #[doc(hidden)]
     pub cloud: Arc<crate::cloud::Cloud>,
     /// The value of `--pod-mtu`.
-    #[doc(hidden)]
     pub max_pod_mtu: Option<u32>,
     /// The MTU that a new pod gets. It is zero unless the agent's own CNI configuration is in force.
-    #[doc(hidden)]
     pub pod_mtu: Arc<AtomicU32>,
     /// This is set if the network is encrypted.
-    #[doc(hidden)]
     pub wireguard: Option<Arc<crate::wireguard::WireGuard>>,
     /// This is set on an autonomous node.
-    #[doc(hidden)]
     pub autonomy: Option<Arc<Autonomy>>,
 }
 
@@ -106,7 +91,6 @@ pub struct Parts {
 
 impl Context {
     /// Returns the annotations of this node, once the agent watches it.
-    #[doc(hidden)]
     pub fn node_annotations(&self) -> Option<std::collections::BTreeMap<String, String>> {
         self.nodes.as_ref()?.get("", &self.node.name)?.metadata.annotations.clone()
     }
@@ -140,25 +124,21 @@ impl Context {
         self.autonomy.as_deref().filter(|_| self.client.is_offline())
     }
 
-    #[doc(hidden)]
     pub fn directories(&self) -> Directories {
         Directories::new(&self.node.root_dir, &self.node.name)
     }
 
     /// Returns the images of the node's sized volumes.
-    #[doc(hidden)]
     pub fn images(&self) -> Images {
         self.provision.images(&self.directories())
     }
 
     /// Returns the NFS servers of the node's shared volumes.
-    #[doc(hidden)]
     pub fn servers(&self) -> Servers {
         Servers::new(self.runtime.state_dir())
     }
 
     /// Returns the node's mounts of shared volumes.
-    #[doc(hidden)]
     pub fn shared_mounts(&self) -> Mounts {
         Mounts::new(self.runtime.state_dir())
     }

@@ -7,8 +7,6 @@ use nodeagent_resources::spec;
 use nodeagent_runtime::DnsConfig;
 
 pub use crate::node_facts::ClusterDns;
-#[doc(hidden)]
-pub use crate::released::dns_config as config;
 
 const MAX_SERVERS: usize = 3;
 const MAX_SEARCHES: usize = 32;
@@ -35,7 +33,7 @@ pub fn host_config(resolv_conf: &Path) -> DnsConfig {
 }
 
 /// The resolver configuration of a pod, and which of its settings had to be left out. `host` is the node's own.
-pub fn config_and_warnings(pod: &Pod, cluster: &ClusterDns, host: &DnsConfig) -> (DnsConfig, Vec<Warning>) {
+pub fn config(pod: &Pod, cluster: &ClusterDns, host: &DnsConfig) -> (DnsConfig, Vec<Warning>) {
     let policy = spec::spec(pod).dns_policy.as_deref().unwrap_or("ClusterFirst");
     let on_host = spec::is_host_network(pod);
     let wants_cluster = policy == "ClusterFirstWithHostNet" || policy == "ClusterFirst" && !on_host;
@@ -196,10 +194,10 @@ mod tests {
             ),
         ];
         for (spec, want) in table {
-            let (config, warnings) = config_and_warnings(&pod(spec.clone()), &cluster, &host);
+            let (config, warnings) = config(&pod(spec.clone()), &cluster, &host);
             assert_eq!((lines(&config).as_str(), warnings), (want, vec![]), "{spec}");
         }
-        let (config, warnings) = config_and_warnings(&pod(json!({})), &ClusterDns::default(), &host);
+        let (config, warnings) = config(&pod(json!({})), &ClusterDns::default(), &host);
         assert_eq!((lines(&config).as_str(), warnings[0].0), (node, "MissingClusterDNS"));
     }
 
@@ -209,7 +207,7 @@ mod tests {
         let servers = json!(["192.0.2.1", "192.0.2.2", "192.0.2.3"]);
         let searches: Vec<String> = (0..40).map(|number| format!("{number}.example")).collect();
         let greedy = pod(json!({"dnsConfig": {"nameservers": servers, "searches": searches}}));
-        let (limited, warnings) = config_and_warnings(&greedy, &cluster, &DnsConfig::default());
+        let (limited, warnings) = config(&greedy, &cluster, &DnsConfig::default());
         assert_eq!(limited.servers, ["10.96.0.10", "192.0.2.1", "192.0.2.2"]);
         assert_eq!((limited.searches.len(), limited.searches[31].as_str()), (32, "28.example"));
         let said: Vec<&str> = warnings
@@ -222,7 +220,7 @@ mod tests {
         assert_eq!(said, ["Nameserver limits were exceeded", "Search Line limits were exceeded"]);
         let long = vec!["a".repeat(1000), "b".repeat(1047), "c".to_owned()];
         let long = pod(json!({"dnsPolicy": "None", "dnsConfig": {"nameservers": ["192.0.2.1"], "searches": long}}));
-        assert_eq!(config_and_warnings(&long, &cluster, &DnsConfig::default()).0.searches.len(), 2);
+        assert_eq!(config(&long, &cluster, &DnsConfig::default()).0.searches.len(), 2);
     }
 
     #[test]

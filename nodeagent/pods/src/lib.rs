@@ -7,8 +7,6 @@
 //!
 //! The crate is internal: only what `nodeagent` exports is offered to other programs.
 
-#![doc(hidden)]
-
 pub mod actor;
 pub mod admission;
 pub mod allocation;
@@ -28,7 +26,6 @@ mod host_ports;
 pub mod lease_gate;
 pub mod link;
 pub mod memory;
-#[doc(hidden)]
 pub mod message;
 mod mirrors;
 pub mod mtu;
@@ -42,7 +39,6 @@ pub mod pull_policy;
 pub mod pushed;
 pub mod qos;
 pub mod references;
-mod released;
 mod resizing;
 mod restart_all;
 pub mod retry;

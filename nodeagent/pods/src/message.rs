@@ -32,10 +32,6 @@ pub enum Message {
     Wake,
 }
 
-// Its name in earlier releases.
-#[doc(hidden)]
-pub use Message as Mail;
-
 /// What an operation brought about.
 #[derive(Debug)]
 pub enum Done {

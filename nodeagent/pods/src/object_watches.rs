@@ -16,7 +16,6 @@ pub struct References {
     pub(crate) client: Client,
     shutdown: Shutdown,
     pub(crate) config_maps: Watches<ConfigMap>,
-    #[doc(hidden)]
     pub secrets: Watches<Secret>,
     pub(crate) claims: Watches<PersistentVolumeClaim>,
     trust_bundles: Watches<ClusterTrustBundle>,
@@ -49,7 +48,6 @@ impl References {
         self.informer(&self.certificate_requests, "", &format!("spec.nodeName={node}"))
     }
 
-    #[doc(hidden)]
     pub fn informers<K: Object>(&self, all: &Watches<K>, namespace: &str, names: BTreeSet<String>) -> Informers<K> {
         names
             .into_iter()

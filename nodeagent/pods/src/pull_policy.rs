@@ -20,18 +20,9 @@ pub struct Failure {
     pub retry: bool,
 }
 
-/// Looks the image up, pulls it if the policy says so. `secrets` are the pod's pull secrets that exist.
-pub async fn ensure(
-    runtime: &Runtime,
-    events: &PodEvents,
-    container: &Container,
-    secrets: &[std::sync::Arc<Secret>],
-) -> Result<Image, Failure> {
-    ensure_in("", None, runtime, events, container, secrets).await
-}
-
-/// The same for a pod of `namespace`, for which a pushed image goes before any other of its name.
-pub(crate) async fn ensure_in(
+/// Looks the image up, pulls it if the policy says so. `secrets` are the pod's pull secrets that exist. An image that was
+/// pushed to `namespace` goes before any other of its name.
+pub(crate) async fn ensure(
     namespace: &str,
     holder: Option<&Holder>,
     runtime: &Runtime,

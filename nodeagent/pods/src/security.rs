@@ -7,9 +7,6 @@ use k8s_openapi::api::core::v1::{AppArmorProfile, Container, Pod, SeccompProfile
 use nodeagent_resources::spec;
 use nodeagent_runtime::{AppArmor, Seccomp, Security};
 
-#[doc(hidden)]
-pub use crate::released::merged;
-
 /// What holds where neither the pod nor the container says anything.
 #[derive(Clone, Copy, Debug)]
 pub struct Defaults<'a> {
@@ -26,7 +23,7 @@ pub fn can_load_apparmor_profiles() -> bool {
     crate::admission::has_apparmor() && Path::new("/sbin/apparmor_parser").exists()
 }
 
-pub fn merged_with(pod: &Pod, container: &Container, defaults: Defaults<'_>) -> Security {
+pub fn merged(pod: &Pod, container: &Container, defaults: Defaults<'_>) -> Security {
     let of_pod = spec::spec(pod).security_context.clone().unwrap_or_default();
     let own = container.security_context.clone().unwrap_or_default();
     let capabilities = own.capabilities.unwrap_or_default();
@@ -116,10 +113,10 @@ mod tests {
         .expect("a pod");
         let containers = spec::app_containers(&pod);
         let defaults = Defaults { seccomp_profiles: Path::new("/profiles"), seccomp: false, apparmor: false };
-        let a = merged_with(&pod, &containers[0], defaults);
+        let a = merged(&pod, &containers[0], defaults);
         assert_eq!((a.run_as_user, a.run_as_non_root, a.supplemental_groups), (Some(2000), false, vec![5, 7]));
         assert_eq!((a.capabilities_add, a.capabilities_drop), (vec!["NET_ADMIN".to_owned()], vec!["ALL".to_owned()]));
-        let b = merged_with(&pod, &containers[1], defaults);
+        let b = merged(&pod, &containers[1], defaults);
         assert_eq!((b.run_as_user, b.run_as_non_root), (Some(1000), true));
         assert_eq!((a.seccomp, b.seccomp), (Seccomp::Localhost("/profiles/own.json".into()), Seccomp::RuntimeDefault));
         assert_eq!(seccomp(None, defaults), Seccomp::Unconfined);
@@ -136,7 +133,7 @@ mod tests {
         ] {
             let pod = crate::fixtures::pod(json!({"securityContext": context, "containers": [{"name": "a"}]}));
             let defaults = Defaults { seccomp_profiles: Path::new("/"), seccomp: false, apparmor: can_load };
-            assert_eq!(merged_with(&pod, &spec::app_containers(&pod)[0], defaults).apparmor, expected);
+            assert_eq!(merged(&pod, &spec::app_containers(&pod)[0], defaults).apparmor, expected);
         }
     }
 

@@ -9,12 +9,10 @@ mod domain;
 mod firewall;
 mod listeners;
 mod observations;
-#[doc(hidden)]
 pub mod options;
 mod parts;
 mod policies;
 mod process;
-mod released;
 mod run;
 #[cfg(test)]
 mod saved_ruleset;
@@ -23,7 +21,4 @@ mod services;
 #[cfg(test)]
 mod twins;
 
-#[doc(hidden)]
 pub use process::process;
-pub use released::{CommandLine, Options, run};
-pub use run::Error;

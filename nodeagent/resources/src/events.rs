@@ -35,7 +35,6 @@ impl PodEvents {
     }
 
     /// For whoever repeats what a container has said.
-    #[doc(hidden)]
     pub fn redacted(&self, redaction: impl Fn() -> Redaction + Send + Sync + 'static) -> PodEvents {
         PodEvents { redaction: Some(Arc::new(redaction)), ..self.clone() }
     }

@@ -3,7 +3,6 @@
 //!
 //! The crate is internal: only what `nodeagent` exports is offered to other programs.
 
-#![doc(hidden)]
 #![forbid(unsafe_code)]
 
 pub mod cpus;

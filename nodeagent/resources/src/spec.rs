@@ -105,7 +105,6 @@ pub fn changed_images(before: &Pod, now: &Pod) -> Vec<String> {
 }
 
 /// Returns the sources of a projected volume, and none for any other volume.
-#[doc(hidden)]
 pub fn projections(volume: &Volume) -> &[VolumeProjection] {
     volume.projected.as_ref().and_then(|projected| projected.sources.as_deref()).unwrap_or_default()
 }
@@ -140,7 +139,6 @@ pub fn should_restart(pod: &Pod, container: &Container, role: Role, exit_code: i
 }
 
 /// The first of a container's rules that speaks of this exit code.
-#[doc(hidden)]
 pub fn restart_rule(container: &Container, exit_code: i32) -> Option<&ContainerRestartRule> {
     container.restart_policy_rules.iter().flatten().find(|rule| {
         rule.exit_codes.as_ref().is_some_and(|codes| {
@@ -228,7 +226,6 @@ pub(crate) fn extended_claim(pod: &Pod) -> Option<&PodExtendedResourceClaimStatu
 }
 
 /// Returns true if the pod gets this extended resource from a DRA driver, and so not from the node's allocatable resources.
-#[doc(hidden)]
 pub fn is_claimed(pod: &Pod, resource: &str) -> bool {
     extended_claim(pod).is_some_and(|claim| claim.request_mappings.iter().any(|one| one.resource_name == resource))
 }

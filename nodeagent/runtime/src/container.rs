@@ -39,9 +39,8 @@ struct SpecInputs {
 impl Runtime {
     /// Creates a container's root file system and its record in containerd, without starting it. Once begun, the creation
     /// finishes even if this future is dropped.
-    #[doc(hidden)]
     #[keelson_process::boxed]
-    pub async fn create_container_with(
+    pub async fn create_container(
         &self,
         sandbox: &Sandbox,
         spec: &ContainerSpec,
@@ -264,7 +263,6 @@ impl Runtime {
     }
 
     /// Returns the user and groups of the container's first process, if they are recorded.
-    #[doc(hidden)]
     pub fn user_of(&self, id: &str) -> Option<oci_spec::runtime::User> {
         self.inner.table.row(id)?.record.user.map(|user| *user)
     }

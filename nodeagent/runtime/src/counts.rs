@@ -60,7 +60,6 @@ impl Counts {
 
     /// By the disks' paths, such as `/dev/sda`.
     /// The kernel lists no disk of which it has counted nothing: then the result is a zero for the disk `usual`.
-    #[doc(hidden)]
     pub fn by_disk(&self, count: Count, usual: &str) -> Vec<(String, u64)> {
         let listed = self.of_disks.iter().filter(|(of, ..)| *of == count);
         let listed: Vec<_> = listed.map(|(_, disk, value)| (disk_path(disk), *value)).collect();

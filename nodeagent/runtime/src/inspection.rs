@@ -11,7 +11,6 @@ use super::{Error, RootFs, Runtime, Sandbox};
 
 impl Runtime {
     /// The OCI spec that a container or a sandbox was created with; null for one that containerd does not have.
-    #[doc(hidden)]
     pub async fn stored_spec(&self, id: &str) -> Result<Value, Error> {
         let request = GetContainerRequest { id: id.to_owned() };
         let response = missing_is_fine(self.inner.containerd.containers().get(request).await, "reading container")?;
@@ -20,7 +19,6 @@ impl Runtime {
     }
 
     /// The directory with what a container has written, where the snapshotter keeps that apart, and the files of its image.
-    #[doc(hidden)]
     pub async fn layers(&self, id: &str) -> Result<(Option<PathBuf>, RootFs), Error> {
         let mut root = RootFs::of_mounts(&self.snapshot_mounts(id).await?);
         Ok((root.take_uppermost(), root))
@@ -29,7 +27,6 @@ impl Runtime {
 
 impl Sandbox {
     /// Such as `io.containerd.runc.v2`.
-    #[doc(hidden)]
     pub fn shim(&self) -> String {
         Handler::of_record(&self.runtime).shim
     }

@@ -11,9 +11,6 @@
 //!
 //! The crate is internal: only what `nodeagent` exports is offered to other programs.
 
-#![doc(hidden)]
-
-#[doc(hidden)]
 pub mod cdi;
 mod cgroup;
 mod container;
@@ -25,7 +22,6 @@ mod extras;
 mod files;
 mod follow;
 mod gvisor;
-#[doc(hidden)]
 pub mod handlers;
 mod image_volumes;
 mod inspection;
@@ -44,7 +40,6 @@ mod pinning;
 mod processes;
 mod record;
 mod recovery;
-mod released;
 mod request;
 mod resize;
 mod sandbox;
@@ -66,11 +61,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-#[doc(hidden)]
 pub use counts::disk_path;
 pub use counts::{Count, Counts};
 pub use exec::Resizer;
-#[doc(hidden)]
 pub use extras::{Extras, HugePageLimit};
 use ipnet::IpNet;
 pub use nodeagent_containerd::Error;
@@ -83,18 +76,13 @@ use nodeagent_host::private_directory;
 use nodeagent_images as image;
 pub use nodeagent_images::registries::RegistryAuth;
 pub use nodeagent_images::{Image, Registries};
-#[doc(hidden)]
 pub use occupancy::{Emptied, pids_below};
-#[doc(hidden)]
 pub use oci::RootFs;
 pub use options::Options;
 use parking_lot::Mutex;
-#[doc(hidden)]
 pub use processes::signal as signal_process;
 pub use request::*;
-#[doc(hidden)]
 pub use sandbox::PodDetails;
-#[doc(hidden)]
 pub use shims::SilentShim;
 pub use space::Space;
 pub use state::*;
@@ -139,9 +127,8 @@ struct Inner {
 impl Runtime {
     /// Connects, takes up what runs, imports the pause image. Fails when containerd is not there.
     /// `node_ip` is the node's first address.
-    #[doc(hidden)]
     #[keelson_process::boxed]
-    pub async fn connect_on(options: Options, node_ip: std::net::IpAddr) -> Result<Runtime, Error> {
+    pub async fn connect(options: Options, node_ip: std::net::IpAddr) -> Result<Runtime, Error> {
         let containerd = containerd::Containerd::connect(&options.endpoint, &options.namespace).await?;
         let cgroups = cgroup::Cgroups::discover()?;
         // The state directory itself stays open: the root of a pod's user namespace has to pass through it.
@@ -198,7 +185,6 @@ impl Runtime {
     }
 
     /// The names that a RuntimeClass may have as its handler here.
-    #[doc(hidden)]
     pub fn handler_names(&self) -> std::collections::BTreeSet<String> {
         handlers::Handlers::new(&self.inner.options.handlers).names()
     }
@@ -223,28 +209,23 @@ impl Runtime {
     }
 
     /// Shows the pods' network namespaces where add-ons look for them. To be called while nothing is being made.
-    #[doc(hidden)]
     pub fn publish_network_namespaces(&self) -> Result<(), Error> {
         Ok(self.inner.namespaces.publish_in(network::STANDARD_DIRECTORY.as_ref())?)
     }
 
-    #[doc(hidden)]
     pub fn pauses(&self) -> &pauses::Pauses {
         &self.inner.pauses
     }
 
     /// Returns the directory of the cgroup by which a pod can be paused.
-    #[doc(hidden)]
     pub fn freezer(&self, sandbox: &Sandbox) -> Option<PathBuf> {
         self.inner.cgroups.directory(&sandbox.cgroup_parent, "freezer")
     }
 
-    #[doc(hidden)]
     pub fn state_directory(&self) -> &std::path::Path {
         &self.inner.options.state_dir
     }
 
-    #[doc(hidden)]
     pub fn damage(&self) -> &Damage {
         &self.inner.images.damage
     }
@@ -255,7 +236,6 @@ impl Runtime {
     }
 
     /// Keeps the image that `reference` names findable by its ID, whatever becomes of its tag.
-    #[doc(hidden)]
     pub async fn keep_image_by_id(&self, reference: &str, image_id: &str) -> Result<(), Error> {
         self.inner.images.keep_by_id(reference, image_id).await
     }
@@ -269,13 +249,11 @@ impl Runtime {
     }
 
     /// Lets pulls take blobs from other nodes.
-    #[doc(hidden)]
     pub fn set_peers(&self, peers: Arc<nodeagent_images::blobs::Peers>) {
         self.inner.images.peers.get_or_init(|| peers);
     }
 
     /// Pulls a pushed image from the nodes that hold it.
-    #[doc(hidden)]
     pub async fn pull_pushed(
         &self,
         peers: &Arc<nodeagent_images::blobs::Peers>,
@@ -285,7 +263,6 @@ impl Runtime {
     }
 
     /// Returns a layer for another node, if it is one of the image `repository@digest`.
-    #[doc(hidden)]
     pub async fn pulled_layer(
         &self,
         image: &str,
@@ -295,7 +272,6 @@ impl Runtime {
     }
 
     /// What the registry has under this name now, if it tells.
-    #[doc(hidden)]
     pub async fn current_digest(&self, reference: &str, auths: &[RegistryAuth]) -> Option<String> {
         self.inner.images.current_digest(reference, auths).await
     }
@@ -350,13 +326,11 @@ impl Runtime {
     }
 
     /// The same of any cgroup. Blocks.
-    #[doc(hidden)]
     pub fn counts_of_cgroup(&self, cgroup: &str) -> Counts {
         Counts::read(&self.inner.cgroups, cgroup)
     }
 
     /// Returns the directory in which the pids controller has a container ([`Container::id`]) or any cgroup.
-    #[doc(hidden)]
     pub fn pids_directory(&self, cgroup: &str) -> Option<PathBuf> {
         let of_container = self.inner.table.row(cgroup).map(|row| row.record.cgroup);
         self.inner.cgroups.directory(of_container.as_deref().unwrap_or(cgroup), "pids")

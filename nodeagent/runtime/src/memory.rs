@@ -5,7 +5,6 @@ use super::cgroup::Cgroups;
 
 impl Runtime {
     /// The bytes that the kernel cannot take back from a cgroup, and its limit.
-    #[doc(hidden)]
     pub fn memory_of(&self, cgroup: &str) -> Option<(u64, u64)> {
         read(&self.inner.cgroups, cgroup)
     }

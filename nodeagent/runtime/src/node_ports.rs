@@ -17,7 +17,6 @@ type Annotations = BTreeMap<String, String>;
 
 impl Runtime {
     /// Returns them as of now. The node's annotations say which ports the gateway has given up.
-    #[doc(hidden)]
     pub async fn listeners(&self, annotations: Option<&Annotations>) -> io::Result<MutexGuard<'_, Listeners>> {
         let present = keelson_process::spawn_blocking(listeners::read).await??;
         let mut known = self.inner.listeners.lock();
@@ -27,7 +26,6 @@ impl Runtime {
     }
 
     /// Runs until the process stops.
-    #[doc(hidden)]
     pub async fn track_listeners(&self, annotations: impl Fn() -> Option<Annotations>, shutdown: &Shutdown) {
         loop {
             if let Err(error) = self.listeners(annotations().as_ref()).await.map(drop) {

@@ -29,7 +29,6 @@ pub struct Emptied(());
 
 impl Runtime {
     /// Returns a directory that lists the processes of the cgroup.
-    #[doc(hidden)]
     pub fn cgroup_directory(&self, group: &str) -> Option<PathBuf> {
         self.inner.cgroups.directory(group, "memory").or(self.inner.cgroups.directory(group, "cpu"))
     }
@@ -50,7 +49,6 @@ impl Runtime {
     }
 
     /// Kills the processes of a cgroup until it has none.
-    #[doc(hidden)]
     pub async fn empty_cgroup(&self, group: &str) -> Result<Emptied, Error> {
         let (deadline, mut polls) = (Instant::now() + EMPTY_TIMEOUT, EMPTY_POLLS);
         loop {
@@ -87,7 +85,6 @@ impl Runtime {
         Ok(Emptied(()))
     }
 
-    #[doc(hidden)]
     pub fn remove_cgroup(&self, group: &str, _: &Emptied) -> Result<(), Error> {
         self.inner.cgroups.remove(group)
     }

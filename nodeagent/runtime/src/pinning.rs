@@ -78,7 +78,6 @@ impl Runtime {
     }
 
     /// Returns a process in the sandbox's namespaces: that of the pause container, or else that of the oldest running container.
-    #[doc(hidden)]
     pub fn process_in(&self, sandbox: &Sandbox) -> Option<u32> {
         let filter = ContainerFilter { sandbox_id: Some(sandbox.id.clone()), ..ContainerFilter::default() };
         let of_containers = self.inner.table.containers(&filter).into_iter().map(|container| container.pid);

@@ -16,24 +16,20 @@ impl Runtime {
     }
 
     /// Gives the cgroup of all pods its CPU shares, so that they count beside the machine's other processes.
-    #[doc(hidden)]
     pub fn weigh_all_pods(&self, group: &str, shares: u64) -> Result<(), Error> {
         nodeagent_host::metrics::of_cgroup("update", || self.inner.cgroups.weigh_against_host(group, shares))
     }
 
-    #[doc(hidden)]
     pub fn has_cpusets(&self) -> bool {
         self.inner.cgroups.has("cpuset")
     }
 
     /// Only cgroup v2 limits swap apart from memory.
-    #[doc(hidden)]
     pub fn can_limit_swap(&self) -> bool {
         self.inner.cgroups.is_unified() && self.inner.counts_swap
     }
 
     /// Returns the containers that run or are about to.
-    #[doc(hidden)]
     pub fn unfinished_containers(&self) -> Vec<Container> {
         let mut all = self.inner.table.containers(&ContainerFilter::default());
         all.retain(|container| !matches!(container.state, ContainerState::Exited(_)));
@@ -41,7 +37,6 @@ impl Runtime {
     }
 
     /// Writes one file of a container's cgroup, if the container has one.
-    #[doc(hidden)]
     pub fn set_in_cgroup(&self, id: &str, file: &str, value: &str) -> Result<(), Error> {
         self.inner.table.row(id).map_or(Ok(()), |row| self.inner.cgroups.set(&row.record.cgroup, file, value))
     }

@@ -26,8 +26,7 @@ use super::{
 /// Mount options for a pod's `/dev/shm`, the same as upstream's.
 const SHM_MOUNT_OPTIONS: &str = "size=67108864,mode=1777";
 
-/// What network plugins and runtimes are told of a pod beside its [`SandboxSpec`]. Internal.
-#[doc(hidden)]
+/// What network plugins and runtimes are told of a pod beside its [`SandboxSpec`].
 #[derive(Default)]
 pub struct PodDetails {
     /// The pod gets a pause container only if it needs one.
@@ -41,10 +40,9 @@ pub struct PodDetails {
 
 impl Runtime {
     /// Creates the pod's cgroup, namespaces and network. Cleans up on failure. Dropping this future does
-    /// not cancel the work: the sandbox then appears in [`Runtime::sandboxes`]. Internal.
-    #[doc(hidden)]
+    /// not cancel the work: the sandbox then appears in [`Runtime::sandboxes`].
     #[keelson_process::boxed]
-    pub async fn create_sandbox_with(&self, spec: &SandboxSpec, details: PodDetails) -> Result<Sandbox, Error> {
+    pub async fn create_sandbox(&self, spec: &SandboxSpec, details: PodDetails) -> Result<Sandbox, Error> {
         let (runtime, spec) = (self.clone(), spec.clone());
         super::to_the_end(async move {
             let id = random_id(32);
@@ -149,7 +147,7 @@ impl Runtime {
         };
         self.inner
             .network
-            .add_with(&pod, Some(&capabilities))
+            .add(&pod, Some(&capabilities))
             .await
             .map(|ips| self.primary_first(ips))
             .map_err(Error::Network)
@@ -211,7 +209,6 @@ impl Runtime {
         Ok(self.inner.table.sandboxes())
     }
 
-    #[doc(hidden)]
     pub fn sandboxes_of_pod(&self, uid: &str) -> Vec<Sandbox> {
         self.inner.table.sandboxes_where(|sandbox| sandbox.pod.uid == uid)
     }
@@ -293,13 +290,11 @@ impl Runtime {
         Ok(())
     }
 
-    #[doc(hidden)]
     pub fn state_dir(&self) -> &std::path::Path {
         &self.inner.options.state_dir
     }
 
     /// Returns the host path of the tmpfs that is the sandbox's `/dev/shm`.
-    #[doc(hidden)]
     pub fn shared_memory(&self, id: &str) -> PathBuf {
         self.inner.options.state_dir.join("shm").join(id)
     }

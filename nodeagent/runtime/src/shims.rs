@@ -106,7 +106,6 @@ fn step(silent_polls: u32, need: Need, has_running_containers: bool) -> Step {
 }
 
 impl Runtime {
-    #[doc(hidden)]
     pub fn silent_shims(&self) -> broadcast::Receiver<SilentShim> {
         self.inner.shims.reports.subscribe()
     }

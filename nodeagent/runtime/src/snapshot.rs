@@ -49,7 +49,6 @@ impl Runtime {
     }
 
     /// The containers that need their images. Those of a pod that has ended have lost their snapshots, and never start again.
-    #[doc(hidden)]
     pub async fn image_users(&self) -> Result<Vec<Container>, Error> {
         let snapshots: HashSet<String> = self.orphaned_snapshots(&HashSet::new()).await?.into_iter().collect();
         let mut containers = self.inner.table.containers(&ContainerFilter::default());

@@ -43,14 +43,12 @@ impl Space {
     }
 
     /// The same on another thread, and with a deadline.
-    #[doc(hidden)]
     pub async fn measure(directory: PathBuf) -> io::Result<Space> {
         let key = format!("the measuring of {}", directory.display());
         blocking_within(&key, WALK_TIMEOUT, move || Space::below(&directory)).await?
     }
 
     /// What the logs of all runs of a container take.
-    #[doc(hidden)]
     pub async fn of_logs(container: &Container) -> io::Result<Space> {
         Space::measure(container.log_path.parent().unwrap_or(&container.log_path).to_owned()).await
     }
@@ -58,7 +56,6 @@ impl Space {
 
 impl Runtime {
     /// A directory on the disk of images and writable layers.
-    #[doc(hidden)]
     pub async fn image_directory(&self) -> Result<&Path, Error> {
         let (containerd, options, known) = (&self.inner.containerd, &self.inner.options, &self.inner.images.directory);
         if let Some(directory) = known.get() {
@@ -71,7 +68,6 @@ impl Runtime {
         Ok(known.get_or_init(|| seen.unwrap_or_else(|| options.data_dir.clone())))
     }
 
-    #[doc(hidden)]
     pub fn log_directory(&self) -> &Path {
         &self.inner.options.log_dir
     }

@@ -34,10 +34,9 @@ impl Runtime {
     /// containerd or the shim did not respond before it could run. A container whose sandbox has died is removed. `redaction`
     /// is applied to the error, which also becomes the exit message.
     ///
-    /// `gate` is asked when the container's process is in its cgroup but has run no code yet. Its error removes the container. Internal.
-    #[doc(hidden)]
+    /// `gate` is asked when the container's process is in its cgroup but has run no code yet. Its error removes the container.
     #[keelson_process::boxed]
-    pub async fn start_container_with(
+    pub async fn start_container(
         &self,
         id: &str,
         redaction: Redaction,

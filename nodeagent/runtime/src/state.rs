@@ -27,21 +27,14 @@ pub struct Sandbox {
     pub cgroup_parent: String,
     pub annotations: BTreeMap<String, String>,
     /// containerd's name of what its containers run in.
-    #[doc(hidden)]
     pub runtime: String,
-    #[doc(hidden)]
     pub directory: PathBuf,
-    #[doc(hidden)]
     pub host_network: bool,
-    #[doc(hidden)]
     pub host_pid: bool,
-    #[doc(hidden)]
     pub host_ipc: bool,
     /// Who its root is on the node, if it has a user namespace.
     pub(crate) first_user: Option<u32>,
-    #[doc(hidden)]
     pub share_process_namespace: bool,
-    #[doc(hidden)]
     pub hostname: String,
     /// Where its IPC and UTS namespaces are bound, if it has no pause container.
     pub(crate) pins: Option<PathBuf>,

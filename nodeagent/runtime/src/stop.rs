@@ -58,10 +58,6 @@ impl Runtime {
         }
     }
 
-    pub async fn kill_container(&self, id: &str, signal: i32) -> Result<(), Error> {
-        self.signal(&self.inner.table.require(id)?, signal, false).await
-    }
-
     /// To a container that has ended is no error. `all` asks the shim to signal the other processes too.
     ///
     /// A first process that is in the container's cgroup gets the signal from the kernel, which is all that runc would do, so that

@@ -9,17 +9,14 @@ use super::{Event, Runtime};
 
 impl Runtime {
     /// For plugins that declare the capability `ipRanges`.
-    #[doc(hidden)]
     pub fn set_pod_cidrs(&self, subnets: &[IpNet]) {
         subnets.clone_into(&mut self.inner.pod_cidrs.lock());
     }
 
-    #[doc(hidden)]
     pub fn pod_cidrs(&self) -> Vec<IpNet> {
         self.inner.pod_cidrs.lock().clone()
     }
 
-    #[doc(hidden)]
     pub fn prune_network_tables(&self, subnets: &[IpNet]) -> Result<(), keelson_process::BoxError> {
         self.inner.network.prune_tables(subnets)
     }
@@ -32,8 +29,7 @@ impl Runtime {
     /// Traffic for `subnets`, and for no other, comes to this node. Sandboxes with an address outside are no longer ready:
     /// to their pods it is as if they had died.
     /// There is a subnet of each family. A sandbox from before the second one stays as it is.
-    #[doc(hidden)]
-    pub fn keep_pods_in_all(&self, subnets: &[IpNet]) {
+    pub fn keep_pods_in(&self, subnets: &[IpNet]) {
         // Said before the sandboxes are checked: one that is being made checks after it is ready.
         let before = std::mem::replace(&mut *self.inner.pod_subnets.lock(), subnets.to_vec());
         if before != subnets {

@@ -14,9 +14,6 @@ use nodeagent_resources::events;
 use nodeagent_runtime::{Container, ContainerFilter, Error, Image};
 use tokio::sync::{mpsc, oneshot};
 
-#[doc(hidden)]
-pub use crate::released::run_collector as run;
-
 /// A check costs next to nothing.
 const PERIOD: Duration = Duration::from_secs(60);
 

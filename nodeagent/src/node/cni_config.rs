@@ -9,9 +9,6 @@ use keelson_files::damage::{Failure, examine};
 use nodeagent_host::network::{self, OWN_CONFIGURATION};
 use serde_json::{Value, json};
 
-#[doc(hidden)]
-pub use crate::released::{ensure, keep};
-
 /// Where the CNI configuration belongs.
 #[derive(Clone, Debug)]
 pub struct Network {
@@ -77,7 +74,7 @@ pub enum Outcome {
 
 /// Writes the configuration unless somebody else's is in force. `pods` has the cluster's range of each family, and `subnets` the
 /// node's. `mtu` is that of the pods' interfaces, where it is known.
-pub(crate) fn keep_for(network: &Network, pods: &[IpNet], subnets: &[IpNet], mtu: Option<u32>) -> io::Result<Outcome> {
+pub(crate) fn keep(network: &Network, pods: &[IpNet], subnets: &[IpNet], mtu: Option<u32>) -> io::Result<Outcome> {
     let directory = &network.cni_conf_dir;
     Durable.create_directory(directory, 0o755)?;
     let path = directory.join(OWN_CONFIGURATION);

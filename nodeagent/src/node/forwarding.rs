@@ -10,15 +10,12 @@ use keelson_process::BoxError;
 use nodeagent_host::network::tables;
 use nodeagent_pods::context::Context;
 
-#[doc(hidden)]
-pub use crate::released::run_forwarding as run;
-
 /// Asking whether anything has changed is one short message.
 const PERIOD: Duration = Duration::from_secs(2);
 const NAME: &str = "keelson";
 
 /// Runs until the process stops. `pods` has the cluster's range of each family.
-pub(crate) async fn run_for(context: Context, pods: &[IpNet]) -> Result<(), BoxError> {
+pub(crate) async fn run(context: Context, pods: &[IpNet]) -> Result<(), BoxError> {
     let mut seen = None;
     // The first round repairs what was flushed or loaded while the agent was away.
     let (mut repaired, mut pruned_for) = (None, None);

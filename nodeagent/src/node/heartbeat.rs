@@ -107,7 +107,7 @@ impl Heartbeat {
         let mut retry = RETRY;
         loop {
             let status = self.status(&[]).await;
-            match self.description.register_in(&self.context.cloud, &self.context.client, status).await {
+            match self.description.register(&self.context.cloud, &self.context.client, status).await {
                 Ok(node) => {
                     tracing::info!(node = self.description.name, "registered");
                     return Some(node);

@@ -3,9 +3,6 @@
 use k8s_openapi::api::core::v1::{NodeSwapStatus, NodeSystemInfo};
 use keelson_process::version;
 
-/// The Kubernetes version that this agent behaves as. A node reports it with the commit appended.
-pub const KUBELET_VERSION: &str = version::KUBERNETES;
-
 /// `container_runtime` is `containerd://1.6.20` and the like.
 pub fn read(container_runtime: String) -> NodeSystemInfo {
     let line = |path: &str| std::fs::read_to_string(path).unwrap_or_default().trim().to_owned();

@@ -77,16 +77,7 @@ impl Description {
     }
 
     /// Makes the Node, or brings labels and annotations of the one that is there up to date. Its taints are the administrator's.
-    pub async fn register(&self, client: &Client, status: NodeStatus) -> Result<Node, Error> {
-        self.register_in(&Cloud::default(), client, status).await
-    }
-
-    pub(super) async fn register_in(
-        &self,
-        cloud: &Cloud,
-        client: &Client,
-        mut status: NodeStatus,
-    ) -> Result<Node, Error> {
+    pub(super) async fn register(&self, cloud: &Cloud, client: &Client, mut status: NodeStatus) -> Result<Node, Error> {
         cloud.set_addresses(&NodeStatus::default(), &mut status);
         let nodes = client.all::<Node>();
         let labels = self.all_labels();

@@ -18,8 +18,6 @@ pub use super::cni_config::Network;
 use super::cni_config::{self, Outcome};
 use super::routes::{self, Kernel, Notices, Origin, Uplink, Ways};
 use super::wanted_routes::WantedRoutes;
-#[doc(hidden)]
-pub use crate::released::run_network as run;
 
 const RETRY: Duration = Duration::from_secs(5);
 /// Who changes one link or route changes more.
@@ -27,7 +25,7 @@ const SETTLE: Duration = Duration::from_millis(100);
 
 /// Runs until the process stops. `pods` has the cluster's range of each family. `changed` is notified when the node's network has
 /// become ready or otherwise, and when its object is another.
-pub(crate) async fn run_for(
+pub(crate) async fn run(
     context: Context,
     nodes: Informer<Node>,
     network: Network,
@@ -78,7 +76,7 @@ pub(crate) async fn run_for(
                 None => return Ok(()),
             },
             synced = nodes.synced(), if !has_synced => if !synced { return Ok(()) },
-            heard = notices.disturbed_on(&follower.uplinks, |subnet| follower.kernel.has_route_to(subnet)) => {
+            heard = notices.disturbed(&follower.uplinks, |subnet| follower.kernel.has_route_to(subnet)) => {
                 tokio::time::sleep(SETTLE).await;
                 if !heard {
                     notices = Notices::open()?;
@@ -169,7 +167,7 @@ impl Follower {
         self.context.runtime.set_pod_cidrs(&subnets);
         if self.network.bridge.is_empty() {
             // Another plugin makes the routes. Those of an earlier agent go.
-            return self.kernel.apply_for(&Ways::new(), None, &[]).await;
+            return self.kernel.apply(&Ways::new(), None, &[]).await;
         }
         self.wanted = WantedRoutes::default();
         for (key, node) in self.nodes.store().iter().filter(|(key, _)| *key.name != *facts.name) {
@@ -188,12 +186,12 @@ impl Follower {
         }
         // Running pods keep their MTU, but learn the tunnel's by ICMP.
         let uplink = self.uplinks.first().map(|uplink| uplink.narrowed(limit.unwrap_or(u32::MAX)));
-        self.kernel.apply_for(&wanted, uplink.as_ref(), &subnets).await
+        self.kernel.apply(&wanted, uplink.as_ref(), &subnets).await
     }
 
     /// Gives the node's pods their addresses in its subnets, also when those are others than before.
     fn configure(&self, subnets: &[IpNet], mtu: Option<u32>) {
-        let outcome = cni_config::keep_for(&self.network, &self.pods, subnets, mtu);
+        let outcome = cni_config::keep(&self.network, &self.pods, subnets, mtu);
         let own_mtu = mtu.filter(|_| !matches!(outcome, Ok(Outcome::Foreign)));
         self.context.pod_mtu.store(own_mtu.unwrap_or(0), Ordering::Relaxed);
         match outcome {
@@ -208,6 +206,6 @@ impl Follower {
                 tracing::warn!(%error, %directory, "cannot write the CNI configuration");
             }
         }
-        self.context.runtime.keep_pods_in_all(subnets);
+        self.context.runtime.keep_pods_in(subnets);
     }
 }

@@ -100,8 +100,7 @@ impl Loops {
         let address = SocketAddr::new(options.address, options.port);
         let meter = Arc::new(Meter::default());
         let traces = options.telemetry.trace_dir.clone();
-        let listener =
-            server::open_traced(context.clone(), directory.clone(), meter.clone(), address, &tls, traces).await?;
+        let listener = server::open(context.clone(), directory.clone(), meter.clone(), address, &tls, traces).await?;
         let pods = directory.clone();
         let devices = context.devices.start(&context.process, Arc::new(move || pods.all()), context.cpus.clone());
         devices.map_err(|error| Error::Part { part: "the sockets for device plugins", source: error.into() })?;
@@ -139,8 +138,8 @@ impl Loops {
         let Loops { options, context, nodes, status_changed, .. } = self;
         let (network, pod_ranges) = (settings::pod_network(options), options.non_masquerade_cidr.all());
         let routes =
-            || watch::run_for(context.clone(), nodes.clone(), network.clone(), &pod_ranges, status_changed.clone());
-        let forwarding = || forwarding::run_for(context.clone(), &pod_ranges);
+            || watch::run(context.clone(), nodes.clone(), network.clone(), &pod_ranges, status_changed.clone());
+        let forwarding = || forwarding::run(context.clone(), &pod_ranges);
         tokio::try_join!(
             named("the filter of strangers", supervised!("strangers", self.keep_strangers_out(&pod_ranges))),
             named("the pod network", supervised!("pod-network", routes())),

@@ -60,7 +60,7 @@ pub(crate) async fn run(mut options: Options, process: Process) -> Result<(), Er
 
     let client = Client::from_kubeconfig(&options.kubeconfig, concat!("nodeagent/", version::number!()))?;
     if let Some(at_most) = options.end_pods {
-        let runtime = Runtime::connect_on(runtime_options(&options)?, facts.ips[0]).await?;
+        let runtime = Runtime::connect(runtime_options(&options)?, facts.ips[0]).await?;
         let ended = nodeagent_pods::farewell::end_all(&runtime, &client, &facts.root_dir, at_most).await;
         return ended.map_err(|source| Error::Part { part: "the end of the pods", source });
     }
@@ -185,7 +185,7 @@ async fn connect(options: &Options, node_ip: IpAddr, process: &Process) -> Resul
     let settings = runtime_options(options)?;
     let begun = tokio::time::Instant::now();
     loop {
-        let error = match Runtime::connect_on(settings.clone(), node_ip).await {
+        let error = match Runtime::connect(settings.clone(), node_ip).await {
             Ok(runtime) => return Ok(Some(runtime)),
             Err(error) if begun.elapsed() > RUNTIME_TIMEOUT => return Err(error.into()),
             Err(error) => error,

@@ -27,8 +27,6 @@ use nodeagent_pods::context::Context;
 use nodeagent_pods::dispatcher::Directory;
 use tokio::net::TcpListener;
 
-#[doc(hidden)]
-pub use crate::released::{open, open_with};
 use crate::usage::Meter;
 
 #[derive(Debug, thiserror::Error)]
@@ -40,7 +38,7 @@ pub enum Error {
 }
 
 /// Opens the port; the future serves until the process stops. `traces` is the directory of the agent's spans.
-pub(crate) async fn open_traced(
+pub(crate) async fn open(
     context: Context,
     directory: Directory,
     meter: Arc<Meter>,

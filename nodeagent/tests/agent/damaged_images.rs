@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use keelson_wait::eventually;
-use nodeagent::runtime::Runtime;
+use nodeagent_runtime::Runtime;
 
 use crate::support::{IMAGE, Node, Registry, busybox, container_spec, digest, exited, log_text, run};
 
@@ -32,7 +32,7 @@ fn flip(path: &Path) {
 
 /// The container stays, and with it its snapshot's parents.
 async fn runs_whole(node: &Node, runtime: &Runtime, image: &str, pod: &str) {
-    let sandbox = runtime.create_sandbox(&node.sandbox_spec(pod)).await.expect("sandbox");
+    let sandbox = runtime.create_sandbox(&node.sandbox_spec(pod), Default::default()).await.expect("sandbox");
     let mut spec = container_spec("main", "cat /etc/group");
     spec.image = image.to_owned();
     let ended = exited(runtime, &run(runtime, &sandbox, &spec).await.id).await;
@@ -100,7 +100,7 @@ async fn layers_that_vanish_under_a_running_agent_are_unpacked_again() {
     for file in ["pause", "bin"].iter().flat_map(|file| unpacked(&node, file)) {
         fs::remove_dir_all(file.ancestors().nth(2).expect("its snapshot")).expect("removed");
     }
-    runtime.create_sandbox(&node.sandbox_spec("second")).await.expect_err("its layer is gone");
+    runtime.create_sandbox(&node.sandbox_spec("second"), Default::default()).await.expect_err("its layer is gone");
     runs_whole(&node, &runtime, IMAGE, "third").await;
 }
 

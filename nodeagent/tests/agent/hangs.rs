@@ -6,7 +6,7 @@ use std::time::Duration;
 use keelson_wait::eventually;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use nodeagent::runtime::{Container, Runtime, Sandbox};
+use nodeagent_runtime::{Container, Runtime, Sandbox};
 
 use crate::support::{Holder, Node, TIMEOUT, container_spec, create_sandbox, exited, log_text, run};
 
@@ -102,7 +102,7 @@ async fn a_command_fails_neither_for_a_silent_shim_nor_for_a_restart_of_containe
     assert_eq!(probe.await.expect("it ran").exit_code, 0);
 
     let command = ["sh", "-c", "until [ -e /dev/shm/go ]; do sleep 0.1; done; exit 5"].map(str::to_owned).into();
-    let spec = nodeagent::runtime::ExecSpec { container_id: container.id.clone(), command, ..Default::default() };
+    let spec = nodeagent_runtime::ExecSpec { container_id: container.id.clone(), command, ..Default::default() };
     let mut session = runtime.exec(spec).await.expect("started");
     let waiting = tokio::spawn(async move { session.wait().await });
     node.kill_containerd();
@@ -115,10 +115,14 @@ async fn a_command_fails_neither_for_a_silent_shim_nor_for_a_restart_of_containe
 #[tokio::test(flavor = "multi_thread")]
 async fn a_container_whose_sandbox_dies_before_its_start_has_not_failed() {
     let (node, runtime, sandbox, _) = running_pod(Holder::Pause).await;
-    let late = runtime.create_container(&sandbox, &container_spec("late", "true")).await.expect("created");
+    let late =
+        runtime.create_container(&sandbox, &container_spec("late", "true"), Default::default()).await.expect("created");
     kill(Pid::from_raw(sandbox.pid as i32), Signal::SIGKILL).expect("the pause process");
     eventually("the sandbox has died", async || runtime.sandboxes().await.is_ok_and(|all| !all[0].ready)).await;
-    runtime.start_container(&late.id).await.expect_err("it has no namespaces to join");
+    runtime
+        .start_container(&late.id, Default::default(), Box::new(|| Ok(())))
+        .await
+        .expect_err("it has no namespaces to join");
     assert_eq!(runtime.container(&late.id).await.expect("state"), None);
     assert_eq!(fs::read_dir(node.path("pods/db/containers/late")).expect("its directory").count(), 0);
     runtime.remove_sandbox(&sandbox.id).await.expect("removed");

@@ -3,7 +3,7 @@
 use std::fs;
 
 use keelson_wait::eventually;
-use nodeagent::runtime::{PodDetails, Runtime, Sandbox, SandboxSpec};
+use nodeagent_runtime::{PodDetails, Runtime, Sandbox, SandboxSpec};
 
 use crate::support::{Holder, Node, container_spec, create_sandbox, exited, log_text, run};
 
@@ -73,17 +73,18 @@ async fn a_wrong_sysctl_and_a_closed_gate_leave_nothing() {
     let runtime = node.connect().await;
     let sysctls = [("net.ipv4.tcp_fin_timeout".to_owned(), "soon".to_owned())].into();
     let details = PodDetails { may_omit_pause: true, ..PodDetails::default() };
-    let created = runtime.create_sandbox_with(&SandboxSpec { sysctls, ..node.sandbox_spec("web") }, details).await;
+    let created = runtime.create_sandbox(&SandboxSpec { sysctls, ..node.sandbox_spec("web") }, details).await;
     assert!(created.expect_err("the kernel wants a number").to_string().contains("net.ipv4.tcp_fin_timeout"));
 
     let sandbox = create_sandbox(&runtime, &node.sandbox_spec("web"), Holder::Mounts).await;
-    let container = runtime.create_container(&sandbox, &container_spec("main", "echo ran")).await.expect("created");
+    let container = runtime
+        .create_container(&sandbox, &container_spec("main", "echo ran"), Default::default())
+        .await
+        .expect("created");
     let (inside, cgroup) = (runtime.clone(), sandbox.cgroup_parent.clone());
     let gate = move || Err(format!("in its cgroup: {}", inside.usage(&cgroup).is_some_and(|usage| usage.pids > 0)));
-    let error = runtime
-        .start_container_with(&container.id, Default::default(), Box::new(gate))
-        .await
-        .expect_err("it is closed");
+    let error =
+        runtime.start_container(&container.id, Default::default(), Box::new(gate)).await.expect_err("it is closed");
     assert_eq!(error.to_string(), "in its cgroup: true");
     assert_eq!(runtime.container(&container.id).await.expect("state"), None);
     assert_eq!(log_text(&container), "");

@@ -1,6 +1,6 @@
 //! A manifest that names the digests of a private image gets nothing of it from the node's cache. Needs root.
 
-use nodeagent::runtime::RegistryAuth;
+use nodeagent_runtime::RegistryAuth;
 use oci_client::secrets::RegistryAuth as Login;
 
 use crate::support::{IMAGE, Node, Registry, TestImage, busybox, digest};

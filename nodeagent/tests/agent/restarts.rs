@@ -3,7 +3,7 @@
 use std::fs;
 
 use keelson_wait::eventually;
-use nodeagent::runtime::{Container, ContainerFilter, ContainerState, Event, Runtime, Sandbox};
+use nodeagent_runtime::{Container, ContainerFilter, ContainerState, Event, Runtime, Sandbox};
 
 use crate::support::{Holder, Node, TIMEOUT, container_spec, create_sandbox, exited, log_text, run, shims};
 
@@ -144,8 +144,13 @@ async fn a_start_that_a_restart_of_containerd_interrupts_leaves_no_shim() {
     let mut runtime = node.connect().await;
     for (step, agent_survives) in [(SHIM_STARTED, true), (SHIM_STARTED, false), (CREATED, true), (CREATED, false)] {
         let sandbox = create_sandbox(&runtime, &node.sandbox_spec("job"), Holder::Mounts).await;
-        let container = runtime.create_container(&sandbox, &container_spec("job", "true")).await.expect("created");
-        interrupt(&mut node, step, runtime.start_container(&container.id)).await.expect_err("it is interrupted");
+        let container = runtime
+            .create_container(&sandbox, &container_spec("job", "true"), Default::default())
+            .await
+            .expect("created");
+        interrupt(&mut node, step, runtime.start_container(&container.id, Default::default(), Box::new(|| Ok(()))))
+            .await
+            .expect_err("it is interrupted");
         runtime = recover(&mut node, agent_survives.then_some(runtime)).await;
         let found = runtime.containers(&ContainerFilter::default()).await.expect("containers");
         assert_eq!(Vec::from_iter(found.into_iter().map(|it| it.state)), [ContainerState::Created], "{step:?}");
@@ -161,8 +166,10 @@ async fn a_container_runs_on_if_only_the_response_to_its_start_is_lost() {
         let sandbox =
             create_sandbox(&runtime, &node.sandbox_spec(&format!("job-{agent_survives}")), Holder::Mounts).await;
         let spec = container_spec("job", "echo up; until [ -e /dev/shm/go ]; do sleep 0.05; done; exit 7");
-        let container = runtime.create_container(&sandbox, &spec).await.expect("created");
-        interrupt(&mut node, STARTED, runtime.start_container(&container.id)).await.expect("it may be running");
+        let container = runtime.create_container(&sandbox, &spec, Default::default()).await.expect("created");
+        interrupt(&mut node, STARTED, runtime.start_container(&container.id, Default::default(), Box::new(|| Ok(()))))
+            .await
+            .expect("it may be running");
         eventually("it runs", async || log_text(&container) == "up\n").await;
         runtime = recover(&mut node, agent_survives.then_some(runtime)).await;
         let found = runtime.container(&container.id).await.expect("state").expect("known");

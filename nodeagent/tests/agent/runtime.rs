@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use keelson_wait::eventually;
 use nix::mount::{MsFlags, mount};
-use nodeagent::runtime::{
+use nodeagent_runtime::{
     ContainerFilter, ContainerState, Error, Event, ExecSpec, Mount, Output, RegistryAuth, Resources, Runtime, Sandbox,
     Security, Session, TerminalSize, TerminationMessagePolicy,
 };
@@ -58,7 +58,7 @@ async fn a_pod_lives_and_leaves_nothing() {
     assert!(runtime.image("keelson.test/absent:1").await.expect("images").is_none());
 
     let start = Instant::now();
-    let sandbox = runtime.create_sandbox(&node.sandbox_spec("web")).await.expect("sandbox");
+    let sandbox = runtime.create_sandbox(&node.sandbox_spec("web"), Default::default()).await.expect("sandbox");
     let made = start.elapsed();
     assert_eq!(sandbox.ips.len(), 1);
     let script = "echo $FROM_IMAGE $GREETING; id -u; hostname; cat /etc/resolv.conf; echo complaint >&2; cat /data/file; \
@@ -133,8 +133,11 @@ async fn containers_end_in_all_ways() {
 
     let mut missing = container_spec("missing", "");
     missing.command = vec!["/bin/absent".into()];
-    let container = runtime.create_container(&sandbox, &missing).await.expect("create");
-    let error = runtime.start_container(&container.id).await.expect_err("nothing to run");
+    let container = runtime.create_container(&sandbox, &missing, Default::default()).await.expect("create");
+    let error = runtime
+        .start_container(&container.id, Default::default(), Box::new(|| Ok(())))
+        .await
+        .expect_err("nothing to run");
     assert!(error.to_string().contains("no such file or directory"), "{error}");
     let failed = runtime.container(&container.id).await.expect("state").expect("known");
     let exit = failed.exit().expect("exit");
@@ -155,7 +158,7 @@ async fn containers_end_in_all_ways() {
 
     let mut root = container_spec("root", "true");
     root.security = Security { run_as_non_root: true, ..Security::default() };
-    let refused = runtime.create_container(&sandbox, &root).await;
+    let refused = runtime.create_container(&sandbox, &root, Default::default()).await;
     assert!(matches!(refused, Err(Error::RunAsNonRoot)));
     assert_eq!(log_text(&failed), "", "the runtime's error may quote a Secret");
     runtime.remove_sandbox(&sandbox.id).await.expect("remove");
@@ -211,7 +214,7 @@ async fn security_contexts_are_held() {
     let mut shared = node.sandbox_spec("shared");
     shared.share_process_namespace = true;
     shared.host_network = true;
-    let sandbox_shared = runtime.create_sandbox(&shared).await.expect("sandbox");
+    let sandbox_shared = runtime.create_sandbox(&shared, Default::default()).await.expect("sandbox");
     assert!(sandbox_shared.ips.is_empty() && sandbox_shared.netns.is_none());
     let container = run(&runtime, &sandbox_shared, &container_spec("look", "ps")).await;
     let ended = exited(&runtime, &container.id).await;
@@ -352,7 +355,10 @@ async fn a_restarted_agent_and_a_killed_containerd_lose_nothing() {
         run(&runtime, &sandbox, &container_spec("passing", "while [ ! -e /dev/shm/go ]; do sleep 0.02; done; exit 6"))
             .await;
     // An agent that dies while a task is created leaves a log, and no task.
-    let unstarted = runtime.create_container(&sandbox, &container_spec("unstarted", "true")).await.expect("create");
+    let unstarted = runtime
+        .create_container(&sandbox, &container_spec("unstarted", "true"), Default::default())
+        .await
+        .expect("create");
     fs::create_dir_all(unstarted.log_path.parent().expect("a directory")).expect("the log's directory");
     fs::write(&unstarted.log_path, "").expect("the log");
     drop(runtime);
@@ -417,7 +423,7 @@ async fn a_lost_pause_process_is_told_and_many_pods_come_at_once() {
     let pods = (0..PODS).map(|number| {
         let (runtime, spec) = (runtime.clone(), node.sandbox_spec(&format!("pod-{number}")));
         async move {
-            let sandbox = runtime.create_sandbox(&spec).await.expect("sandbox");
+            let sandbox = runtime.create_sandbox(&spec, Default::default()).await.expect("sandbox");
             let container = run(&runtime, &sandbox, &container_spec("main", "while true; do sleep 1; done")).await;
             (sandbox, container)
         }
@@ -465,7 +471,8 @@ async fn images_come_from_registries() {
 
     let mut options = node.options();
     options.registries.mirrors.insert("mirrored.test".into(), vec![open.host.clone()]);
-    let runtime = nodeagent::runtime::Runtime::connect(options).await.expect("connect");
+    let runtime =
+        nodeagent_runtime::Runtime::connect(options, std::net::Ipv4Addr::LOCALHOST.into()).await.expect("connect");
     let reference = format!("{}/team/busybox:v1", open.host);
     let start = Instant::now();
     let pulled = runtime.pull_image(&reference, &[]).await.expect("pull");
@@ -496,7 +503,7 @@ async fn images_come_from_registries() {
     assert!(matches!(unreachable, Error::RegistryUnavailable { .. }), "{unreachable}");
     assert!(matches!(runtime.pull_image("NOT AN IMAGE", &[]).await, Err(Error::InvalidImageName { .. })));
 
-    let sandbox = runtime.create_sandbox(&node.sandbox_spec("pulled")).await.expect("sandbox");
+    let sandbox = runtime.create_sandbox(&node.sandbox_spec("pulled"), Default::default()).await.expect("sandbox");
     let mut spec = container_spec("main", "echo it runs");
     spec.image = reference.clone();
     let container = run(&runtime, &sandbox, &spec).await;

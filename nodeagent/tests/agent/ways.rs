@@ -11,7 +11,7 @@ use std::thread;
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
 use nix::sched::{CloneFlags, setns, unshare};
-use nodeagent::node::routes::{Kernel, Notices, pod_mtu, ways, ways_by};
+use nodeagent::node::routes::{Kernel, Notices, pod_mtu, ways};
 use serde_json::json;
 
 /// A network namespace held by an open file.
@@ -96,9 +96,9 @@ async fn sync(kernel: &mut Kernel, number: u8) -> u32 {
     kernel.read().await.expect("read");
     let uplink = kernel.uplink(own).await.expect("looked up").expect("an interface with the address");
     let nodes = nodes();
-    let routes = ways(&format!("node-{number}"), &[own], Some(&uplink), nodes.iter());
+    let routes = ways(&format!("node-{number}"), &[own], std::slice::from_ref(&uplink), nodes.iter());
     let subnet: IpNet = format!("10.244.{number}.0/24").parse().expect("a network");
-    kernel.apply(&routes, Some(&uplink), Some(subnet)).await.expect("applied");
+    kernel.apply(&routes, Some(&uplink), &[subnet]).await.expect("applied");
     pod_mtu(&uplink, &routes)
 }
 
@@ -120,12 +120,12 @@ fn a_tunnel_over_either_family_carries_both() {
             machine.run_async(async || {
                 let (mut kernel, own) = (Kernel::start().expect("started"), address(&ip(number)));
                 let uplinks = [kernel.uplink(own).await.expect("looked up").expect("an interface")];
-                let routes = ways_by(&number.to_string(), &[own], &uplinks, nodes.iter());
+                let routes = ways(&number.to_string(), &[own], &uplinks, nodes.iter());
                 let own = subnets(number).map(|subnet| subnet.parse().expect("a network"));
                 // The second time it finds its own routes and addresses.
                 for _ in 0..2 {
                     kernel.read().await.expect("read");
-                    kernel.apply_for(&routes, uplinks.first(), &own).await.expect("applied");
+                    kernel.apply(&routes, uplinks.first(), &own).await.expect("applied");
                 }
                 assert_eq!(pod_mtu(&uplinks[0], &routes), mtu);
             });
@@ -172,7 +172,7 @@ fn pods_behind_a_router_are_reached_through_a_tunnel_that_comes_back() {
         let uplink = kernel.uplink(address("192.168.1.10")).await.expect("looked up");
         for harm in ["route del 10.244.2.0/24", "link del keelson-vxlan"] {
             one.ip(harm);
-            assert!(notices.disturbed(uplink.as_ref()).await, "{harm}");
+            assert!(notices.disturbed(uplink.as_slice(), |_| true).await, "{harm}");
             sync(&mut kernel, 1).await;
             assert_eq!(greet(), address("10.244.1.0"), "{harm}");
         }
@@ -183,8 +183,8 @@ fn pods_behind_a_router_are_reached_through_a_tunnel_that_comes_back() {
         moved[1].status =
             serde_json::from_value(json!({"addresses": [{"type": "InternalIP", "address": "192.168.1.20"}]}))
                 .expect("a status");
-        let routes = ways("node-1", &[address("192.168.1.10")], uplink.as_ref(), moved.iter());
-        kernel.apply(&routes, uplink.as_ref(), None).await.expect("applied");
+        let routes = ways("node-1", &[address("192.168.1.10")], uplink.as_slice(), moved.iter());
+        kernel.apply(&routes, uplink.as_ref(), &[]).await.expect("applied");
         assert!(one.ip("route show 10.244.2.0/24").contains("via 192.168.1.20 dev eth0"));
         assert!(!one.ip("link show").contains("keelson-vxlan"));
     });

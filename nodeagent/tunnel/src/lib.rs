@@ -1,9 +1,6 @@
-//! The tunnel process of a node: a WireGuard mesh that carries the traffic of pods and Services. Internal: nothing here is promised to
-//! other programs. README.md has the design.
+//! The tunnel process of a node: a WireGuard mesh that carries the traffic of pods and Services. README.md has the design.
 //!
 //! It runs from the agent's binary, but as a process of its own, so that traffic goes on while the agent restarts.
-
-#![doc(hidden)]
 
 mod device;
 mod filter;

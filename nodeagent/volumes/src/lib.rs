@@ -1,10 +1,8 @@
-//! The data of local volumes: how it is walked, backed up, restored, moved and kept in images. Internal: nothing here is promised to other programs.
+//! The data of local volumes: how it is walked, backed up, restored, moved and kept in images.
 //!
 //! The work runs in a copier (see [`keelson_copier`]), a process that exists for one job. The library `rustic_core` reads and writes
 //! restic's format. Files are read and created here, since the library goes by paths, which a pod can redirect, and only warns when
 //! a file fails.
-
-#![doc(hidden)]
 
 pub mod agent;
 mod backup;

@@ -61,22 +61,19 @@ impl Client {
         Client { guard: Some(Arc::new(guard)), ..self.clone() }
     }
 
-    /// Internal to Keelson. With a `directory`, informers save their objects there, and start from them while no server responds.
-    #[doc(hidden)]
+    /// With a `directory`, informers save their objects there, and start from them while no server responds.
     #[must_use]
     pub fn with_offline_cache(self, directory: Option<&Path>, node: &str, shutdown: &Shutdown) -> Client {
         let start = |directory| OfflineCache::start(directory, node, self.transport.clone(), shutdown.clone());
         Client { offline_cache: directory.map(start), ..self }
     }
 
-    /// Internal to Keelson. It is never true for a client without an offline cache.
-    #[doc(hidden)]
+    /// It is never true for a client without an offline cache.
     pub fn is_offline(&self) -> bool {
         self.offline_cache.as_ref().is_some_and(|cache| cache.is_offline())
     }
 
-    /// Internal to Keelson. Returns the folder of this identity, if the client has an offline cache.
-    #[doc(hidden)]
+    /// Returns the folder of this identity, if the client has an offline cache.
     pub fn offline_folder(&self, kind: &str, identity: &[&str]) -> Option<Arc<Folder>> {
         self.offline_cache.as_ref().map(|cache| cache.folder(kind, identity))
     }
@@ -105,8 +102,7 @@ impl Client {
         Api::new(self.clone(), resource.clone(), namespace)
     }
 
-    /// Internal to Keelson. Returns the servers and the identity that the client has now.
-    #[doc(hidden)]
+    /// Returns the servers and the identity that the client has now.
     pub fn options(&self) -> ClientOptions {
         self.transport.options()
     }

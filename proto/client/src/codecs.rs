@@ -19,7 +19,6 @@ use serde_json::Value;
 use crate::json::{decode, encode};
 
 /// Never called: that it could be has everything compiled that it names.
-#[doc(hidden)]
 pub fn compiled() {
     json::<ConfigMap>();
     json::<Endpoints>();

@@ -1,4 +1,4 @@
-//! Taints of devices (KEP-5055): the rules that the scheduler and the controllers have to agree about. Internal to Keelson.
+//! Taints of devices (KEP-5055): the rules that the scheduler and the controllers have to agree about.
 
 use k8s_openapi::api::resource::v1::{DeviceTaint, DeviceToleration};
 

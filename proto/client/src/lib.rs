@@ -9,12 +9,9 @@
 pub mod address_pools;
 mod api;
 mod client;
-#[doc(hidden)]
 pub mod cloud;
-#[doc(hidden)]
 pub mod codecs;
 mod declare;
-#[doc(hidden)]
 pub mod device_taints;
 pub mod endpoints;
 mod error;
@@ -26,21 +23,16 @@ mod key;
 mod kubeconfig;
 pub mod labels;
 pub mod leader;
-#[doc(hidden)]
 pub mod local_volumes;
 mod metrics;
-#[doc(hidden)]
 pub mod newer;
-#[doc(hidden)]
 pub mod nodes;
 mod object;
-#[doc(hidden)]
 pub mod offline;
 mod options;
 pub mod placement;
 pub mod questions;
 pub mod resource_claims;
-#[doc(hidden)]
 pub mod snapshots;
 pub mod storage;
 pub mod trace;
@@ -53,11 +45,9 @@ pub use client::Client;
 pub use error::Error;
 pub use key::ObjectKey;
 pub use kubeconfig::{Kubeconfig, KubeconfigError};
-#[doc(hidden)]
 pub use object::annotation;
 pub use object::{Cached, Object, PartialObject, Resource, is_later, key_of, reference, slim_metadata};
 pub use options::{ClientOptions, DeleteOptions, ListOptions, Patch, Propagation, WatchOptions};
-#[doc(hidden)]
 pub use transport::connect_through;
 pub use watch::{WatchEvent, WatchStream};
 

@@ -1,4 +1,4 @@
-//! Where a local volume is, what state it is in, and how its node is reached. Internal to Keelson.
+//! Where a local volume is, what state it is in, and how its node is reached.
 
 use std::net::{IpAddr, SocketAddr};
 

@@ -1,4 +1,4 @@
-//! The kinds that became stable after Kubernetes 1.36. Internal to Keelson.
+//! The kinds that became stable after Kubernetes 1.36.
 //!
 //! A build can have only one version of k8s-openapi's types, and those of 1.36 are in released signatures. An API server of an earlier
 //! release responds to requests for these kinds with 404.

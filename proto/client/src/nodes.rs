@@ -1,4 +1,4 @@
-//! Reads the conditions of a Node. Internal to Keelson.
+//! Reads the conditions of a Node.
 
 use k8s_openapi::api::core::v1::{Node, NodeCondition};
 

@@ -10,7 +10,6 @@ use serde::{Deserialize, Deserializer, Serialize};
 use crate::ObjectKey;
 
 /// Returns the value of an annotation. `keelson_objects::meta::annotation` does the same for an object in JSON.
-#[doc(hidden)]
 pub fn annotation<'a>(metadata: &'a ObjectMeta, key: &str) -> Option<&'a str> {
     metadata.annotations.as_ref()?.get(key).map(String::as_str)
 }
@@ -61,9 +60,8 @@ impl Resource {
 
 /// What a cache can hold.
 pub trait Cached: DeserializeOwned + Send + Sync + 'static {
-    /// Internal to Keelson. Names the view that an informer asks the API server for, which leaves out what this type does
+    /// Names the view that an informer asks the API server for, which leaves out what this type does
     /// not read. A server that does not know the view sends every event with its whole object.
-    #[doc(hidden)]
     const WATCH_VIEW: &'static str = "no-managed-fields";
 
     fn key(&self) -> ObjectKey;

@@ -1,4 +1,4 @@
-//! The kinds of `snapshot.storage.k8s.io/v1`, with the fields that Keelson uses. Change them by patches only. Internal to Keelson.
+//! The kinds of `snapshot.storage.k8s.io/v1`, with the fields that Keelson uses. Change them by patches only.
 
 use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;

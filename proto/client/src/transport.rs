@@ -39,7 +39,6 @@ type Connector = Box<dyn Fn(&Endpoint) -> Channel + Send + Sync>;
 static CONNECTOR: OnceLock<Connector> = OnceLock::new();
 
 /// Replaces the network for all clients of the process, once. For `tests/simulation`; not a stable interface.
-#[doc(hidden)]
 pub fn connect_through(connector: Connector) {
     CONNECTOR.get_or_init(|| connector);
 }
@@ -168,8 +167,7 @@ impl Transport {
 }
 
 impl ClientOptions {
-    /// Internal to Keelson. Returns a new channel to another component, with this identity. It connects at its first use.
-    #[doc(hidden)]
+    /// Returns a new channel to another component, with this identity. It connects at its first use.
     pub fn channel_to(&self, url: &str) -> Result<Channel, Error> {
         Ok(endpoint(url, self)?.connect_lazy())
     }

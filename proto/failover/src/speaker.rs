@@ -49,8 +49,6 @@ impl Speaker {
     }
 
     /// The same with signed claims. `load` reads the identity of an API server or a node, and is called again every few seconds.
-    /// Internal to Keelson.
-    #[doc(hidden)]
     pub fn start_signed(load: impl Fn() -> Option<TlsMaterial> + Send + 'static) -> io::Result<Speaker> {
         Speaker::spawn(Some(Box::new(load)))
     }

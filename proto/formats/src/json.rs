@@ -343,7 +343,6 @@ impl fmt::Display for Quoted {
 }
 
 /// Removes the members that are null, at every depth.
-#[doc(hidden)]
 pub fn drop_nulls(value: &mut Value) {
     match value {
         Value::Object(fields) => {

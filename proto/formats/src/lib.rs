@@ -5,19 +5,14 @@
 #![forbid(unsafe_code)]
 
 pub mod durations;
-#[doc(hidden)]
 pub mod family;
-#[doc(hidden)]
 pub mod go_regex;
 pub mod host;
 pub mod json;
 pub mod path;
 pub mod quantity;
-#[doc(hidden)]
 pub mod span;
-#[doc(hidden)]
 pub mod terminal;
 pub mod text;
-#[doc(hidden)]
 pub mod version;
 pub mod yaml;

@@ -1,4 +1,4 @@
-//! Keelson's version, in the forms in which it is shown. Internal to Keelson.
+//! Keelson's version, in the forms in which it is shown.
 //!
 //! The crates themselves stay at 0.1.0, because Cargo would take any later minor version for a break.
 
@@ -7,7 +7,6 @@ use std::sync::OnceLock;
 pub use keelson_commit::head;
 
 /// Expands to the version as a literal, for `concat!`. A test compares it with the changelog's first heading.
-#[doc(hidden)]
 #[macro_export]
 macro_rules! version_number {
     () => {
@@ -17,7 +16,6 @@ macro_rules! version_number {
 pub use version_number as number;
 
 /// Expands to the minor version of Kubernetes that Keelson implements, as a literal.
-#[doc(hidden)]
 #[macro_export]
 macro_rules! version_of_kubernetes {
     () => {

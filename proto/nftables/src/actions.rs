@@ -75,12 +75,6 @@ impl Rule {
         }
     }
 
-    /// Sends the connection elsewhere.
-    pub fn dnat(self, address: IpAddr, port: Option<u16>) -> Rule {
-        const DESTINATION: u32 = 1;
-        self.translate(DESTINATION, address, port)
-    }
-
     /// Gives the connection another source.
     pub fn snat(self, address: IpAddr) -> Rule {
         const SOURCE: u32 = 0;

@@ -78,8 +78,7 @@ pub fn forget(family: Family, which: Which, mut stale: impl FnMut(&Flow) -> bool
     Ok(found.len())
 }
 
-/// Shows each connection, and changes nothing. Internal.
-#[doc(hidden)]
+/// Shows each connection, and changes nothing.
 pub fn visit(family: Family, which: Which, mut visitor: impl FnMut(&Flow)) -> Result<(), Error> {
     let keep = |flow: &Flow| {
         visitor(flow);
@@ -88,8 +87,7 @@ pub fn visit(family: Family, which: Which, mut visitor: impl FnMut(&Flow)) -> Re
     forget(family, which, keep).map(drop)
 }
 
-/// Finds out where datagrams were sent to before NAT. `SO_ORIGINAL_DST` does that for TCP only. Internal.
-#[doc(hidden)]
+/// Finds out where datagrams were sent to before NAT. `SO_ORIGINAL_DST` does that for TCP only.
 pub struct Destinations(Netlink);
 
 impl Destinations {

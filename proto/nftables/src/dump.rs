@@ -44,7 +44,6 @@ pub fn tables(family: Family) -> Result<Vec<String>, Error> {
 }
 
 /// Changes when a saved ruleset is loaded: after a flush the table has a new handle, and without one its rules are doubled.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fingerprint {
     handle: u64,
@@ -52,7 +51,6 @@ pub struct Fingerprint {
 }
 
 /// Returns `None` if there is no such table. Only the rules of `chain` count, if one is named.
-#[doc(hidden)]
 pub fn fingerprint(table: &Table, chain: Option<&str>) -> Result<Option<Fingerprint>, Error> {
     let family = table.family.number();
     let handles = socket::dump(GET_TABLE, family, &Attributes::default(), |message| {
@@ -74,7 +72,6 @@ pub fn fingerprint(table: &Table, chain: Option<&str>) -> Result<Option<Fingerpr
 
 /// Returns true if one of the sets exists with another description for `nft`, as it does when `nft` itself has created it.
 /// Adding the set again does not change that description.
-#[doc(hidden)]
 pub fn describes_differently(table: &Table, sets: &[Set]) -> Result<bool, Error> {
     let attributes = Attributes::default().text(1, &table.name);
     let differences = socket::dump(GET_SET, table.family.number(), &attributes, |message| {

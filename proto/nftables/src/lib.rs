@@ -43,7 +43,6 @@ mod monitor;
 mod rule;
 mod set;
 mod socket;
-#[doc(hidden)]
 pub mod tally;
 mod typeof_data;
 mod wire;

@@ -161,7 +161,6 @@ impl Rule {
 
     /// Of packets that this machine sends: their socket was made in a cgroup of version 2 other than the root, which is where the
     /// kernel's own threads are. It needs Linux 5.13.
-    #[doc(hidden)]
     pub fn socket_below_root_cgroup(self) -> Rule {
         const NFT_SOCKET_CGROUPV2: u32 = 3;
         // The expression ends the rule if the cgroup has no ancestor at level 1.
@@ -175,7 +174,6 @@ impl Rule {
     }
 
     /// The name of an interface does not begin so.
-    #[doc(hidden)]
     pub fn lacks_prefix(self, interface: Field, prefix: &str) -> Rule {
         self.load(&[interface]).compare_loaded(Comparison::NotEqual, prefix.as_bytes(), prefix.len())
     }
@@ -193,12 +191,6 @@ impl Rule {
     pub fn limit(self, limit: Limit) -> Rule {
         let list = Attributes::default().long(1, limit.packets).long(2, limit.per.as_secs().max(1));
         self.push("limit", list.number(3, limit.burst).number(4, 0).number(5, 0))
-    }
-
-    /// Of the connection's source: no more than `count` connections at once, of all that come here.
-    pub fn connections_above(self, count: u32) -> Rule {
-        const OVER: u32 = 1;
-        self.push("connlimit", Attributes::default().number(1, count).number(2, OVER))
     }
 
     /// Tells the sender that the packet was not taken.

@@ -1,4 +1,4 @@
-//! What fast failover writes into pods and Nodes. Internal. The crate `keelson-fencing` has the protocol.
+//! What fast failover writes into pods and Nodes. The crate `keelson-fencing` has the protocol.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

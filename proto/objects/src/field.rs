@@ -250,9 +250,6 @@ pub fn quote(text: &str) -> String {
     quoted
 }
 
-#[doc(hidden)]
-pub use crate::released::ErrorList;
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,4 +1,4 @@
-//! The `keelson.dev/` keys that several components use, and that no shared module of their own subject has. Internal to Keelson.
+//! The `keelson.dev/` keys that several components use, and that no shared module of their own subject has.
 //!
 //! Each key is spelled once in the sources. docs/reference/annotations.md lists those that users set.
 

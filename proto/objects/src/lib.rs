@@ -5,17 +5,13 @@
 
 #![forbid(unsafe_code)]
 
-#[doc(hidden)]
 pub mod cloud;
 pub mod cron;
-#[doc(hidden)]
 pub mod fencing;
 pub mod field;
 pub mod go_regex;
 pub mod int_or_string;
-#[doc(hidden)]
 pub mod keys;
-#[doc(hidden)]
 pub mod locate;
 pub mod managed_fields;
 pub mod meta;
@@ -25,7 +21,6 @@ pub mod openapi;
 pub mod patch;
 pub mod pod;
 pub mod protobuf;
-mod released;
 pub mod schema;
 pub mod selector;
 pub mod status;

@@ -201,21 +201,6 @@ pub fn env_var_name(value: &str) -> Vec<String> {
     broken
 }
 
-pub fn c_identifier(value: &str) -> Vec<String> {
-    let good = value
-        .bytes()
-        .enumerate()
-        .all(|(index, byte)| byte == b'_' || byte.is_ascii_alphabetic() || (index > 0 && byte.is_ascii_digit()));
-    if good && !value.is_empty() {
-        return Vec::new();
-    }
-    vec![pattern_text(
-        "a valid C identifier must start with alphabetic character or '_', followed by a string of alphanumeric characters or '_'",
-        "[A-Za-z_][A-Za-z0-9_]*",
-        &["my_name", "MY_NAME", "MyName"],
-    )]
-}
-
 /// A key of a ConfigMap or a Secret: it becomes a file's name.
 pub fn config_map_key(value: &str) -> Vec<String> {
     let mut broken = Vec::new();

@@ -20,12 +20,10 @@ pub const BETA_CLASS: &str = "volume.beta.kubernetes.io/storage-class";
 /// On a StorageClass: with `true`, claims that name no class get this one.
 pub const DEFAULT_CLASS: &str = "storageclass.kubernetes.io/is-default-class";
 pub const BETA_DEFAULT_CLASS: &str = "storageclass.beta.kubernetes.io/is-default-class";
-/// On a StorageClass: its other names. When a claim asks for one of them, a copy of the class is created under that name. Internal.
-#[doc(hidden)]
+/// On a StorageClass: its other names. When a claim asks for one of them, a copy of the class is created under that name.
 pub const ALIASES: &str = "keelson.dev/aliases";
 
-/// Splits the value of [`ALIASES`]. Internal.
-#[doc(hidden)]
+/// Splits the value of [`ALIASES`].
 pub fn aliases(list: &str) -> impl Iterator<Item = &str> {
     list.split(',').map(str::trim).filter(|name| !name.is_empty())
 }
@@ -43,15 +41,12 @@ pub mod directories {
     /// The finalizer that keeps the volume until the agent has removed the directory.
     pub const FINALIZER: &str = "keelson.dev/directory";
     /// On a volume: `true` while its directory is yet to be created, and `false` from then on.
-    #[doc(hidden)]
     pub const CREATE: &str = "keelson.dev/create-directory";
     /// An annotation of a node whose agent confirms each new directory, by setting [`CREATE`] to `false`.
-    #[doc(hidden)]
     pub const CONFIRMS: &str = "keelson.dev/confirms-directories";
 }
 
-/// Internal: the conditions, reasons and messages by which components report damage on a node's disk.
-#[doc(hidden)]
+/// The conditions, reasons and messages by which components report damage on a node's disk.
 pub mod damage {
     /// Conditions of a Node, each with what to do about it.
     pub const CONDITIONS: [(&str, &str); 3] = [
@@ -75,13 +70,8 @@ pub mod damage {
     pub const RUNTIME_RESET_FILE: &str = "runtime-reset";
 }
 
-#[doc(hidden)]
 pub mod backups;
-#[doc(hidden)]
 pub mod kept;
-#[doc(hidden)]
 pub mod loss;
-#[doc(hidden)]
 pub mod sized;
-#[doc(hidden)]
 pub mod snapshots;

@@ -1,7 +1,6 @@
 //! For wrappers of a stream that change only how it is read.
 
-/// Implements the methods of `AsyncWrite` by delegating each to the named field. It is internal to Keelson.
-#[doc(hidden)]
+/// Implements the methods of `AsyncWrite` by delegating each to the named field.
 #[macro_export]
 macro_rules! write_through {
     ($field:tt) => {

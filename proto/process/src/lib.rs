@@ -15,14 +15,11 @@ mod eager;
 mod file_stream;
 pub mod health;
 pub mod identity;
-#[doc(hidden)]
 pub mod liveness;
-#[doc(hidden)]
 pub mod local_socket;
 pub mod metrics;
 mod polling;
 mod process;
-#[doc(hidden)]
 pub mod recent;
 pub mod scraping;
 mod shutdown;
@@ -42,7 +39,6 @@ pub use shutdown::Shutdown;
 pub use socket_store::SocketStore;
 pub use task::{spawn, spawn_blocking, spawn_on, spawn_thread};
 pub use telemetry::Options as TelemetryOptions;
-#[doc(hidden)]
 pub use {
     backoff::Backoff, dial::dial, keelson_boxed::boxed, keelson_formats::version, stamps::Stamps,
     token_bucket::TokenBucket,

@@ -36,7 +36,6 @@ impl Process {
     }
 
     /// Creates a `Process` whose actors run on the calling thread. It is internal, for `tests/simulation`.
-    #[doc(hidden)]
     pub fn on_this_thread(name: &'static str, shutdown: Shutdown) -> Self {
         Self::with_arbiters(name, shutdown, |_| Arbiters::of_this_thread())
     }

@@ -113,7 +113,3 @@ async fn page(request: Request<Incoming>, target: &impl Target) -> Result<String
     let token = credentials.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("Bearer")).map(|(_, token)| token.trim());
     target.page(path, token.filter(|token| !token.is_empty()).ok_or_else(unauthorized)?).await
 }
-
-// Its name in earlier releases.
-#[doc(hidden)]
-pub use Rejection as Refusal;

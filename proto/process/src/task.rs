@@ -16,7 +16,6 @@ pub fn spawn<T: Send + 'static>(future: impl Future<Output = T> + Send + 'static
 }
 
 /// Does the same as [`spawn`] on the given runtime.
-#[doc(hidden)]
 pub fn spawn_on<T: Send + 'static>(
     runtime: &Handle,
     future: impl Future<Output = T> + Send + 'static,
@@ -34,7 +33,6 @@ fn spawn_boxed<T: Send + 'static>(future: Pin<Box<dyn Future<Output = T> + Send>
 /// Runs `work` on tokio's pool for blocking work, at once. The future fails if `work` panics.
 ///
 /// The types of the work and of its result are erased, for the same reason as in [`spawn`].
-#[doc(hidden)]
 pub fn spawn_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Blocking<T> {
     Blocking { task: spawn_erased(Box::new(|| Box::new(work()))), result: PhantomData }
 }

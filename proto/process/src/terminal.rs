@@ -5,7 +5,6 @@ use std::io::{self, Write};
 
 #[doc(inline)]
 pub use keelson_formats::terminal::escaped;
-#[doc(hidden)]
 pub use keelson_formats::terminal::quoted;
 
 /// Keeps each log event on one line. The formatter hands over a whole event, with its newline, in one write.

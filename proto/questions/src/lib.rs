@@ -10,7 +10,6 @@
 #![forbid(unsafe_code)]
 
 pub mod controllers;
-#[doc(hidden)]
 pub mod findings;
 pub mod scheduler;
 

@@ -1,4 +1,4 @@
-//! The addresses that IngressClasses and Gateways have of their own. Internal.
+//! The addresses that IngressClasses and Gateways have of their own.
 //!
 //! The controller gives each owner a Service that leads to the nodes' gateways, and marks it with [`EXCLUSIVE`]. Nodes go by that
 //! mark alone.

@@ -1,4 +1,4 @@
-//! BackendTLSPolicies: which ports of Services the requests of routes reach over TLS, and whom they trust there. Internal.
+//! BackendTLSPolicies: which ports of Services the requests of routes reach over TLS, and whom they trust there.
 
 use std::collections::HashMap;
 use std::sync::Arc;

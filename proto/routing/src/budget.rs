@@ -1,4 +1,4 @@
-//! What the search for a request's rule may cost. Tenants write the rules, and anybody writes the request. Internal.
+//! What the search for a request's rule may cost. Tenants write the rules, and anybody writes the request.
 //!
 //! A step is one byte of the request against one position of a regular expression, which is what matching takes at worst. Most
 //! expressions take far less, but which do cannot be known beforehand.

@@ -1,4 +1,4 @@
-//! TCPRoutes and UDPRoutes. They have neither hosts nor rules to match: all that arrives at a port goes to their backends. Internal.
+//! TCPRoutes and UDPRoutes. They have neither hosts nor rules to match: all that arrives at a port goes to their backends.
 
 use std::collections::{HashMap, HashSet};
 use std::net::{IpAddr, SocketAddr};

@@ -62,20 +62,15 @@ pub struct Gateway {
     pub class: String,
     pub listeners: Vec<Listener>,
     pub acme: bool,
-    /// It asks cert-manager for its certificates. Internal.
-    #[doc(hidden)]
+    /// It asks cert-manager for its certificates.
     pub names_issuer: bool,
-    /// The Gateway of a ListenerSet. Internal.
-    #[doc(hidden)]
+    /// The Gateway of a ListenerSet.
     pub parent: Option<ObjectKey>,
-    /// Those that it asks for. Internal.
-    #[doc(hidden)]
+    /// Those that it asks for.
     pub addresses: Vec<IpAddr>,
-    /// What it is served without. Internal.
-    #[doc(hidden)]
+    /// What it is served without.
     pub ignored: Vec<Problem>,
-    /// See [`crate::addresses::EXCLUSIVE`]. Internal.
-    #[doc(hidden)]
+    /// See [`crate::addresses::EXCLUSIVE`].
     pub exclusive: Option<bool>,
     pub status: Status,
     pub(crate) rejected: Option<Problem>,
@@ -137,8 +132,6 @@ impl Gateway {
         if self.parent.is_some() { LISTENER_SET } else { Kind::Gateway.name() }
     }
 
-    /// Internal.
-    #[doc(hidden)]
     pub fn reference(&self) -> ObjectReference {
         self.meta.reference_as(self.kind())
     }
@@ -169,8 +162,7 @@ pub struct Listener {
     pub kinds: Vec<Kind>,
     pub rejected: Option<Problem>,
     pub needs_certificate: bool,
-    /// Whether it takes TCPRoutes or UDPRoutes. Internal.
-    #[doc(hidden)]
+    /// Whether it takes TCPRoutes or UDPRoutes.
     pub forwards: Option<Transport>,
     pub(crate) protocol: PortProtocol,
     /// When it claimed its hostname, its port with its protocol, and the routes that it takes.
@@ -301,8 +293,6 @@ impl Listener {
         }
     }
 
-    /// Internal.
-    #[doc(hidden)]
     pub fn listener_port(&self) -> ListenerPort {
         let is_udp = self.protocol == PortProtocol::Forwarded(Transport::Udp);
         (if is_udp { Transport::Udp } else { Transport::Tcp }, self.port)

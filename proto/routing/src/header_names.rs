@@ -1,4 +1,4 @@
-//! What the name of a request's header tells about who may send it. Internal.
+//! What the name of a request's header tells about who may send it.
 
 use std::borrow::Cow;
 

@@ -54,17 +54,14 @@ pub struct Ingress {
     /// Hosts, and the Secrets of their certificates.
     pub tls: Vec<(Arc<str>, ObjectKey)>,
     pub acme: bool,
-    /// It asks cert-manager for its certificates. Internal.
-    #[doc(hidden)]
+    /// It asks cert-manager for its certificates.
     pub names_issuer: bool,
     pub problems: Vec<Problem>,
     /// As its status has them.
     pub addresses: Vec<String>,
-    /// The reason of the problem that its status names. Internal.
-    #[doc(hidden)]
+    /// The reason of the problem that its status names.
     pub reported: Option<String>,
-    /// The hosts for which it asks for TLS and names no Secret. Internal.
-    #[doc(hidden)]
+    /// The hosts for which it asks for TLS and names no Secret.
     pub without_certificate: BTreeSet<Arc<str>>,
     /// Those that it names only in `spec.tls`, for hosts of its rules.
     pub(crate) open_wildcards: BTreeSet<Arc<str>>,
@@ -79,8 +76,6 @@ pub struct Ingress {
     pub(crate) passthrough: bool,
     pub(crate) closes_hosts: bool,
     pub(crate) https_redirect: Option<bool>,
-    /// Internal.
-    #[doc(hidden)]
     pub middleware: Option<Arc<Middleware>>,
     /// For each of its rules, or of its canary's.
     pub(crate) written: Vec<Written>,

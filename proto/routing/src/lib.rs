@@ -5,26 +5,20 @@
 //! status and events, and gives the nodes what they may not read themselves ([`published`]).
 #![forbid(unsafe_code)]
 
-#[doc(hidden)]
 pub mod addresses;
 mod annotation_reader;
 mod annotations;
-#[doc(hidden)]
 pub mod backend_tls;
-#[doc(hidden)]
 pub mod budget;
 pub mod certificate;
-#[doc(hidden)]
 pub mod forward;
 pub mod gateway;
 mod harmless;
-#[doc(hidden)]
 pub mod header_names;
 mod hosts;
 pub mod htpasswd;
 pub mod ingress;
 pub mod meta;
-#[doc(hidden)]
 pub mod middleware;
 pub mod path;
 pub mod plan;
@@ -36,9 +30,7 @@ pub mod sources;
 pub mod table;
 mod template;
 mod transport;
-#[doc(hidden)]
 pub mod unsupported;
-#[doc(hidden)]
 pub mod vouched;
 
 /// An IngressClass or a GatewayClass that names this controller is served, whatever its own name is.

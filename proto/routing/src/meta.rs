@@ -38,8 +38,7 @@ impl Meta {
         self.reference_as(kind.name())
     }
 
-    /// For any kind of Ingress or of Gateway API. Internal.
-    #[doc(hidden)]
+    /// For any kind of Ingress or of Gateway API.
     pub fn reference_as(&self, kind: &str) -> ObjectReference {
         let group = if kind.starts_with("Ingress") { "networking.k8s.io" } else { GATEWAY_GROUP };
         ObjectReference {

@@ -24,14 +24,11 @@ pub const STATE_SECRET: &str = "keelson-gateway";
 pub const STATE_KEY: &str = "state.json";
 /// On a Node: its [`Ports`] as JSON.
 pub const PORTS: &str = keys::GATEWAY_PORTS;
-/// The same for UDP. Internal.
-#[doc(hidden)]
+/// The same for UDP.
 pub const UDP_PORTS: &str = "keelson.dev/gateway-udp-ports";
-/// A key beside [`STATE_KEY`], by which the controller says that the servers let nodes watch [`LATER_RESOURCES`]. Internal.
-#[doc(hidden)]
+/// A key beside [`STATE_KEY`], by which the controller says that the servers let nodes watch [`LATER_RESOURCES`].
 pub const ALL_RESOURCES_KEY: &str = "all-resources";
 /// Those that the first release with a gateway did not know. A watch that is forbidden would keep a node from serving anything.
-#[doc(hidden)]
 pub const LATER_RESOURCES: [&str; 4] = ["backendtlspolicies", "listenersets", "tcproutes", "udproutes"];
 pub const OPEN: &str = "Open";
 
@@ -39,8 +36,7 @@ pub const OPEN: &str = "Open";
 pub type Versions = BTreeMap<String, String>;
 /// [`OPEN`], or why the port is not.
 pub type Ports = BTreeMap<u16, String>;
-/// The same for TCP and UDP. Internal.
-#[doc(hidden)]
+/// The same for TCP and UDP.
 pub type AllPorts = BTreeMap<ListenerPort, String>;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,16 +50,10 @@ pub struct State {
     pub challenges: BTreeMap<String, String>,
 }
 
-pub fn ports_of(node: &Node) -> Ports {
-    annotated_ports(node, PORTS)
-}
-
 fn annotated_ports(node: &Node, key: &str) -> Ports {
     annotation(&node.metadata, key).and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default()
 }
 
-/// Internal.
-#[doc(hidden)]
 pub fn all_ports_of(node: &Node) -> AllPorts {
     let of =
         |transport, key| annotated_ports(node, key).into_iter().map(move |(port, state)| ((transport, port), state));

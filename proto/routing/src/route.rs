@@ -53,8 +53,7 @@ pub struct Parent {
 }
 
 impl Parent {
-    /// The kind and the name, as the route has them. Internal.
-    #[doc(hidden)]
+    /// The kind and the name, as the route has them.
     pub fn written(&self) -> (&'static str, &str) {
         let name = &*self.gateway.name;
         name.strip_prefix(SET_PREFIX).map_or((Kind::Gateway.name(), name), |name| (LISTENER_SET, name))
@@ -101,8 +100,7 @@ pub(crate) fn unsupported_protection(metadata: &ObjectMeta) -> Option<Problem> {
 }
 
 impl Route {
-    /// Those of its backends and of its mirrors. Internal.
-    #[doc(hidden)]
+    /// Those of its backends and of its mirrors.
     pub fn targets(&self) -> impl Iterator<Item = &Target> {
         let mirrors = self.middlewares.iter().flatten().flat_map(|it| &it.mirrors).map(|mirror| &mirror.target);
         self.rules.iter().flat_map(|rule| &rule.backends).flat_map(|backend| &backend.target).chain(mirrors)

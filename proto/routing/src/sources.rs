@@ -100,8 +100,6 @@ struct GatewayApi {
     namespaces: Watch<Namespace>,
 }
 
-/// Internal.
-#[doc(hidden)]
 #[derive(Default)]
 pub struct Watched {
     /// The ListenerSets follow its Gateways.
@@ -157,8 +155,7 @@ impl Sources {
         Some(objects)
     }
 
-    /// The same, with all kinds. Internal.
-    #[doc(hidden)]
+    /// The same, with all kinds.
     pub fn watched(&self) -> Option<Watched> {
         let classes = all(&self.ingress_classes)?;
         // A class has asked for an address since the last `follow`. Its change has caused another round.

@@ -41,8 +41,7 @@ impl Table {
         })
     }
 
-    /// The rules that have middleware. Internal.
-    #[doc(hidden)]
+    /// The rules that have middleware.
     pub fn middlewares(&self) -> impl Iterator<Item = (&Arc<Rule>, &Arc<Middleware>)> {
         self.frontends.values().flat_map(Frontend::middlewares)
     }
@@ -101,8 +100,6 @@ pub(crate) struct Certificate {
 pub struct Entry {
     pub rule: Arc<Rule>,
     pub redirects_to_https: bool,
-    /// Internal.
-    #[doc(hidden)]
     pub middleware: Option<Arc<Middleware>>,
     /// The namespace that owns the host.
     pub(crate) owner: Arc<str>,
@@ -135,8 +132,7 @@ fn first<'a>(
 }
 
 impl Frontend {
-    /// The rules that have middleware. Internal.
-    #[doc(hidden)]
+    /// The rules that have middleware.
     pub fn middlewares(&self) -> impl Iterator<Item = (&Arc<Rule>, &Arc<Middleware>)> {
         let entries = self.hosts.values().flat_map(|host| &host.entries);
         entries.filter_map(|entry| Some((&entry.rule, entry.middleware.as_ref()?)))
@@ -154,14 +150,12 @@ impl Frontend {
         self.owners.find(Pattern::exact(name))
     }
 
-    /// The namespace that keeps all others from claiming a host or a wildcard. Internal.
-    #[doc(hidden)]
+    /// The namespace that keeps all others from claiming a host or a wildcard.
     pub fn holder(&self, host: &str) -> Option<&str> {
         self.owners.find(Pattern::of(host)).filter(|owner| !owner.is_open).map(|owner| &*owner.namespace)
     }
 
-    /// Each host that is claimed or reserved, with its namespace and the one whose wildcard certificate it may use. Internal.
-    #[doc(hidden)]
+    /// Each host that is claimed or reserved, with its namespace and the one whose wildcard certificate it may use.
     pub fn held_hosts(&self) -> impl Iterator<Item = (&str, &str, Option<&str>)> {
         self.owners.exact().map(|(host, owner)| (host, &*owner.namespace, owner.lender.as_deref()))
     }
@@ -171,8 +165,7 @@ impl Frontend {
         self.route_within(host, path, request, &mut Budget::unlimited()).ok()?
     }
 
-    /// The same, unless that costs too much. Internal.
-    #[doc(hidden)]
+    /// The same, unless that costs too much.
     pub fn route_within(
         &self,
         host: &str,
@@ -201,8 +194,7 @@ impl Frontend {
     }
 
     /// Whether the entry may respond to a sign-on's request for `host`, on behalf of a client of `protected_host`. A rule for all paths
-    /// may do so only on a host of its own: any other merely stands in for the missing rule of the sign-on server. Internal.
-    #[doc(hidden)]
+    /// may do so only on a host of its own: any other merely stands in for the missing rule of the sign-on server.
     pub fn may_sign_on(&self, entry: &Entry, host: &str, protected_host: &[u8]) -> bool {
         let names_host =
             || self.hosts.get(host).is_some_and(|it| it.entries.iter().any(|own| std::ptr::eq(own, entry)));
@@ -210,14 +202,12 @@ impl Frontend {
             || (host.as_bytes() != protected_host && names_host())
     }
 
-    /// Whether a connection for this server name is another namespace's than the entry. Internal.
-    #[doc(hidden)]
+    /// Whether a connection for this server name is another namespace's than the entry.
     pub fn is_foreign(&self, server_name: &str, entry: &Entry) -> bool {
         self.owner(server_name).is_some_and(|owner| !owner.admits(&entry.owner, &entry.rule))
     }
 
-    /// The Secret of a CA, if clients of this server name are to be asked for a certificate. Internal.
-    #[doc(hidden)]
+    /// The Secret of a CA, if clients of this server name are to be asked for a certificate.
     pub fn client_authority(&self, server_name: &str) -> Option<&ObjectKey> {
         let mut all = self
             .hosts_of(server_name)

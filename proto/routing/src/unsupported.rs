@@ -120,7 +120,7 @@ pub(crate) fn protection<'a>(all: impl Iterator<Item = (&'a String, &'a String)>
     verdict.problems.into_iter().next().filter(|_| verdict.closes)
 }
 
-/// Kong, HAProxy and AWS take protections from a backend's Service too. With such a problem, it gets no requests. Internal.
+/// Kong, HAProxy and AWS take protections from a backend's Service too. With such a problem, it gets no requests.
 pub fn of_service(metadata: &ObjectMeta) -> Option<Problem> {
     // Charts copy annotations to all their objects. No controller reads these from a Service.
     let is_read = |key: &str| !key.contains("nginx") && !key.contains("/router.");

@@ -1,4 +1,4 @@
-//! The headers by which a backend learns from the gateway who its client is. No client may send them itself. Internal.
+//! The headers by which a backend learns from the gateway who its client is. No client may send them itself.
 
 use std::borrow::Cow;
 use std::collections::{HashMap, HashSet};

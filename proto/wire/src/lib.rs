@@ -25,17 +25,17 @@ pub mod node {
     tonic::include_proto!("keelson.node.v1");
 }
 
-/// Internal to Keelson: how backups reach a node's volumes.
+/// How backups reach a node's volumes.
 pub mod volumes {
     tonic::include_proto!("keelson.volumes.v1");
 }
 
-/// Internal to Keelson: the promises under which fenced pods run.
+/// The promises under which fenced pods run.
 pub mod promises {
     tonic::include_proto!("keelson.promises.v1");
 }
 
-/// Internal to Keelson: what a node has lately seen go wrong.
+/// What a node has lately seen go wrong.
 pub mod observation {
     tonic::include_proto!("keelson.observation.v1");
 
@@ -47,7 +47,7 @@ pub mod observation {
     pub const TRIAL_PORTS: std::ops::RangeInclusive<u16> = 61_008..=61_023;
 }
 
-/// Internal to Keelson: probes of the network between machines.
+/// Probes of the network between machines.
 pub mod paths {
     tonic::include_proto!("keelson.paths.v1");
 }
@@ -69,11 +69,11 @@ pub const KNOWS_OWN_CHANGES: &str = "keelson-knows-own-changes";
 pub const RENEWAL: &str = "keelson.dev/renewal";
 /// Where the Leases are whose renewals can be marked.
 pub const RENEWED_PREFIXES: [&str; 2] = ["/registry/leases/kube-node-lease/", "/registry/leases/kube-system/"];
-/// Internal to Keelson. As [`RENEWAL`], for a write that a store which is out of space still takes, because it is needed to free
+/// As [`RENEWAL`], for a write that a store which is out of space still takes, because it is needed to free
 /// space or to keep the cluster safe.
 pub const ESSENTIAL: &str = "keelson.dev/essential";
 
-/// Internal to Keelson. A witness advertises its client URLs with this prefix, so that no API server takes them for endpoints.
+/// A witness advertises its client URLs with this prefix, so that no API server takes them for endpoints.
 pub const WITNESS_SCHEME: &str = "witness+";
 
 /// The records and events of etcd's v3 API.
@@ -95,7 +95,7 @@ mod keelson {
     }
 
     pub mod repair {
-        /// Internal to Keelson: how members check and repair each other.
+        /// How members check and repair each other.
         pub mod v1 {
             tonic::include_proto!("keelson.repair.v1");
         }

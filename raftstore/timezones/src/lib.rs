@@ -3,5 +3,4 @@
 //! openraft's `display-more` depends on that crate and uses nothing of it. The real one generates and compiles the whole database of
 //! time zones.
 
-#![doc(hidden)]
 #![forbid(unsafe_code)]

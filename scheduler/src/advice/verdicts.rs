@@ -64,8 +64,7 @@ fn verdict(pod: &PodInfo, node: &NodeInfo, rejection: &Rejection) -> Verdict {
                 "use another hostPort or a Service, or add a node".to_owned(),
             )
         }
-        // With room for the pod, it is the devices that are lacking.
-        Plugin::NodeResourcesFit if has_room(pod, node) => (
+        Plugin::DynamicResources => (
             recorded(),
             "compare the pod's ResourceClaims with the devices in: kubectl get resourceslices -o yaml".to_owned(),
         ),

@@ -4,16 +4,12 @@ use super::{Plugin, Rejection};
 use crate::cluster::{ClusterState, NodeInfo, PodInfo};
 use crate::devices::Demand;
 
-/// The plugin under which device rejections are reported, because the released [`Plugin`] enum cannot get another
-/// variant. Like a lack of other resources, a lack of devices may end when a node changes.
-pub(crate) const PLUGIN: Plugin = Plugin::NodeResourcesFit;
-
 /// The devices that the pod needs (`None` if it claims none), or the reason why no node can provide them.
 pub(super) type Prepared = Result<Option<Demand>, Rejection>;
 
 /// Builds a rejection that preemption cannot resolve. As upstream, no pod is preempted for its devices.
 fn reject(why: String) -> Rejection {
-    Rejection::new(PLUGIN, why, false)
+    Rejection::new(Plugin::DynamicResources, why, false)
 }
 
 /// Resolves the pod's ResourceClaims, once for all nodes.

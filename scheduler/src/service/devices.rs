@@ -113,7 +113,7 @@ impl Scheduler {
             let mut names = pod.resource_claims().iter().filter_map(|reference| reference.name());
             let is_concerned = names.any(|name| all || claims.contains(&ObjectKey::new(&pod.key.namespace, name)))
                 || pod.extended_claim().is_some_and(|claim| all || claims.contains(&claim));
-            is_concerned && failed.contains(&filters::devices::PLUGIN)
+            is_concerned && failed.contains(&filters::Plugin::DynamicResources)
         });
     }
 

@@ -38,7 +38,3 @@ pub mod summary;
 pub mod upstream;
 
 pub use error::{Error, Result};
-
-// Its name in earlier releases.
-#[doc(hidden)]
-pub use checker as judge;

@@ -10,8 +10,6 @@ use crate::{Error, Result};
 
 /// What is tried, and with which flags. When a planted bug shows depends on who leads and who asks at the time: a run
 /// goes on, round by round, to the first round that shows it, and the seconds only end a search that would never end.
-/// Internal to `deploy/test`.
-#[doc(hidden)]
 pub const RUNS: [(&str, &str); 7] = [
     ("chaos-all-faults", "--seed 20261124 --seconds 25 --member-env KEELSON_TEST_CORES=8"),
     ("chaos-kill-points", "--seed 20261124 --seconds 12 --failpoints --fault partition,move,kill"),

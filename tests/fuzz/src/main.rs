@@ -4,11 +4,11 @@
 
 use std::sync::LazyLock;
 
-use keelson_fuzz::{Target, targets};
+use keelson_fuzz::{TARGETS, Target};
 
 static TARGET: LazyLock<&Target> = LazyLock::new(|| {
     let name = std::env::var("KEELSON_FUZZ_TARGET").unwrap_or_default();
-    targets().find(|target| target.name == name).expect("KEELSON_FUZZ_TARGET names a target: use tests/fuzz/run")
+    TARGETS.iter().find(|target| target.name == name).expect("KEELSON_FUZZ_TARGET names a target: use tests/fuzz/run")
 });
 
 /// libFuzzer aborts at every panic, also at the one of libyaml-safer that `parse_yaml` turns into an error.

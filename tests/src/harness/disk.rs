@@ -17,16 +17,14 @@ const SHUTDOWN: libc::c_ulong = 0x8004_587d;
 const WITHOUT_JOURNAL_FLUSH: u32 = 2;
 const LOOP_MAJOR: u64 = 7;
 
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FileSystem {
     Ext4,
     Xfs,
 }
 
-/// Internal to Keelson's tests. All calls must be made in one mount namespace. A namespace that is created while the disk is
+/// All calls must be made in one mount namespace. A namespace that is created while the disk is
 /// mounted keeps it mounted.
-#[doc(hidden)]
 pub struct Disk {
     image: tempfile::TempPath,
     mount_point: PathBuf,

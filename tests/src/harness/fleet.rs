@@ -259,7 +259,6 @@ impl Machine {
 
     /// Joins as a witness, and returns when it votes. After a power cut, start
     /// it with `keelson("up", &[])`: [`Self::up`] gives flags to components that a witness lacks.
-    #[doc(hidden)]
     pub fn join_as_witness(&self, through: &Machine) -> Result<String> {
         let (keelson, words) = (super::program("keelson")?, through.invitation("witness")?);
         self.shell(&format!("'{}' {words} --root={}", keelson.display(), self.cluster.root().display()))
@@ -295,7 +294,6 @@ impl Machine {
     }
 
     /// Kills all that runs on it, for work that still borrows the machine. A [power cut](Machine::power_cut) has to follow.
-    #[doc(hidden)]
     pub fn halt(&self) -> Result<()> {
         self.namespaces.as_ref().ok_or("the machine is off")?.end()
     }

@@ -85,7 +85,6 @@ pub(crate) fn with_flock() -> Result<Image> {
 }
 
 /// A busybox with a layer that only this `text` gives, and with `/checksums` for `sha256sum -c`.
-#[doc(hidden)]
 pub fn self_checking(text: &str) -> Result<Image> {
     let mut root = Root::new();
     root.busybox()?;

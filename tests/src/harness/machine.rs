@@ -66,7 +66,6 @@ pub fn on_the_machine_beside(work: impl FnOnce() -> Result<()> + Send) -> Result
 }
 
 /// Unmounts the unified hierarchy of a machine with hybrid cgroups, which crun refuses. Fails outside `tests/sandbox`.
-#[doc(hidden)]
 pub fn allow_crun() -> Result<()> {
     if !std::env::temp_dir().join(".sandbox").exists() {
         return Err("this changes the mounts of cgroups, so it runs only in tests/sandbox".into());

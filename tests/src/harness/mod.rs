@@ -45,7 +45,6 @@ pub(crate) use installed::PROGRAMS;
 pub use json_server::JsonServer;
 pub use kubectl::Kubectl;
 pub use load::{Attempt, Load};
-#[doc(hidden)]
 pub use machine::allow_crun;
 pub use machine::{MACHINE, on_a_machine_of_its_own, on_the_machine_beside};
 pub(crate) use memory_cap::MemoryCap;

@@ -47,7 +47,6 @@ mod pods;
 mod policies;
 mod readme;
 mod rented_machines;
-#[doc(hidden)]
 mod restores;
 pub mod rollouts;
 mod safe_defaults;

@@ -1,5 +1,5 @@
 //! The part of `deploy/test` that follows the build: it chooses tests, runs them in sandboxes, and says how they went.
-//! Internal to that script, which calls it from the top of the checkout.
+//! That script calls it from the top of the checkout.
 
 mod job;
 mod nextest;

@@ -11,7 +11,7 @@ use crate::scenarios::{self, World};
 /// More waits than this do not run out by chance.
 const MAX_SECOND_TRIES: usize = 3;
 /// The component tests that run containers.
-const RUNTIME_TESTS: &str = "--filterset=binary_id(nodeagent::agent) & not test(/^(released|ways)::/)";
+const RUNTIME_TESTS: &str = "--filterset=binary_id(nodeagent::agent) & not test(/^ways::/)";
 /// Those of them that fit into the default's minute.
 const QUICK_RUNTIME_TESTS: &str = "--filterset=binary_id(nodeagent::agent) & test(/^(pinning|restarts|runtime)::/)";
 

@@ -1,7 +1,6 @@
 //! No two modules of a crate need each other.
 //!
-//! Siblings are compared at every level, each with all that is below it. A module may use its parent. Tests do not count, nor does
-//! `released`, which the rest only re-exports.
+//! Siblings are compared at every level, each with all that is below it. A module may use its parent. Tests do not count.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -58,7 +57,7 @@ impl Crate {
                     let file = [folder.with_extension("rs"), folder.join("mod.rs")].into_iter().find(|it| it.exists());
                     match (body, file) {
                         (TokenTree::Group(inline), _) => self.read(source, &child, inline.stream()),
-                        (_, Some(file)) if child != ["released"] => self.read_file(source, &child, &file),
+                        (_, Some(file)) => self.read_file(source, &child, &file),
                         _ => {}
                     }
                     rest = later;

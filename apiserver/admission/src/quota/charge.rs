@@ -81,7 +81,6 @@ fn charge_by(
 }
 
 /// Whether a quota limits anything that objects of the kind use.
-#[doc(hidden)]
 pub fn limits(quota: &Value, kind: &Kind) -> bool {
     let mut names = quota.sub("spec").entries("hard").map(|(name, _)| name);
     usage::measure(kind).is_some_and(|measure| names.any(|name| usage::is_about(name, kind, measure)))

@@ -16,7 +16,6 @@ mod outcome;
 pub mod policy;
 mod rbac;
 mod rule;
-mod system_rules;
 mod webhook;
 
 use std::sync::Arc;
@@ -26,7 +25,6 @@ use keelson_objects::status::{GroupResource, StatusError};
 pub use modes::Modes;
 pub use outcome::{Outcome, Verdict, aggregate};
 pub use rule::{Rule, quoted};
-pub use system_rules::SystemRules;
 
 use crate::{request_info::RequestInfo, user::User};
 

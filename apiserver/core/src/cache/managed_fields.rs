@@ -34,7 +34,6 @@ impl Entry {
     }
 
     /// Returns [`traced_json`](Self::traced_json) without managedFields.
-    #[doc(hidden)]
     pub fn without_managed_fields(&self) -> Bytes {
         let (at, trace) = self.trace.as_ref().map_or((0, ""), |cut| (cut.at, cut.text.as_str()));
         self.edit_without_managed_fields(at..at, trace.as_bytes())
@@ -43,7 +42,6 @@ impl Entry {
 
 impl WatchItem {
     /// Returns [`traced_object`](Self::traced_object) without managedFields.
-    #[doc(hidden)]
     pub fn without_managed_fields(&self) -> Bytes {
         let object = match self {
             WatchItem::Initial(entry) => Some(entry.without_managed_fields()),

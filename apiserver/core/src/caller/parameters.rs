@@ -15,7 +15,6 @@ impl Parameters {
         Parameters(url::form_urlencoded::parse(query.as_bytes()).into_owned().collect())
     }
 
-    #[doc(hidden)]
     pub fn of(pairs: &[(&str, &str)]) -> Parameters {
         Parameters(pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect())
     }

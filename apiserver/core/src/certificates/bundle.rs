@@ -1,4 +1,4 @@
-//! The CA bundle that the API servers copy into objects. Internal to Keelson.
+//! The CA bundle that the API servers copy into objects.
 //!
 //! While the CA is being changed, their files differ for a moment. So that they do not write against each other, only a server whose
 //! file equals the published one corrects the other copies.

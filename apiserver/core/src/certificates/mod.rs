@@ -1,7 +1,6 @@
 //! Requests for certificates: how they are read, what the cluster's signers accept, and how a certificate is written.
 
 mod authority;
-#[doc(hidden)]
 pub mod bundle;
 mod request;
 pub mod signers;

@@ -38,7 +38,3 @@ pub fn validate(signer: &str, request: &SigningRequest, usages: &[&str], proxies
     };
     Err(why.to_owned())
 }
-
-// Its name in earlier releases.
-#[doc(hidden)]
-pub use validate as judge;

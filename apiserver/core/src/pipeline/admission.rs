@@ -277,7 +277,3 @@ impl Chain {
 fn is_concerned(plugin: &dyn Plugin, attributes: &Attributes<'_>) -> bool {
     plugin.handles(attributes.operation, attributes.kind, attributes.subresource) && !plugin.is_idle(attributes.cluster)
 }
-
-// Its name in earlier releases.
-#[doc(hidden)]
-pub use Extras as Company;

@@ -198,8 +198,7 @@ impl Pipeline {
             (Action::Status | Action::Variant(_), Verb::Get) => self.get(request).await,
             (Action::Status | Action::Variant(_), Verb::Update) => self.update(request).await,
             (Action::Status | Action::Variant(_), Verb::Patch) => self.patch(request).await,
-            (Action::Scale(paths), _) => self.scale(request, &paths.fields()).await,
-            (Action::CustomScale(fields), _) => self.scale(request, fields).await,
+            (Action::Scale(fields), _) => self.scale(request, fields).await,
             (Action::Exchange(exchange), _) => {
                 let body = match request.verb {
                     Verb::Get => serde_json::Value::Null,
@@ -235,9 +234,3 @@ fn is_checked_against_kinds(kind: &Kind) -> bool {
 fn not_supported(kind: &Kind, verb: Verb) -> StatusError {
     StatusError::method_not_supported(&kind.as_group_resource(), verb.name())
 }
-
-// Their names in earlier releases.
-#[doc(hidden)]
-pub use schema_node_of as place_of;
-#[doc(hidden)]
-pub use {Extras as Company, Reply as Answer};

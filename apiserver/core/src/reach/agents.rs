@@ -104,12 +104,6 @@ pub fn agent_address(node: &Value) -> Option<(&str, u16)> {
     Some((address, port.filter(|port| *port > 0).unwrap_or(10250)))
 }
 
-// Their names in earlier releases.
-#[doc(hidden)]
-pub use agent_address as agent_place;
-#[doc(hidden)]
-pub use rejection as refusal;
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -81,7 +81,6 @@ struct Kept {
 }
 
 impl Reach {
-    #[doc(hidden)]
     pub fn new(pod_network: Option<PodNetwork>) -> Reach {
         Reach { clients: Mutex::default(), pod_network }
     }

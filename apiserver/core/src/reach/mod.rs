@@ -21,6 +21,5 @@ pub use client::{Access, Body, Client, Reach, body};
 pub use configured::ConfiguredWebhook;
 pub use destination::Destination;
 pub use failure::in_words;
-#[doc(hidden)]
 pub use pods::{PodNetwork, is_proxyable};
 pub use webhook::{Webhook, complaint};

@@ -88,8 +88,7 @@ impl Webhook {
         receive(response).await
     }
 
-    /// Reads a response, or the patch in one. Internal to the API server.
-    #[doc(hidden)]
+    /// Reads a response, or the patch in one.
     pub fn parse(json: &[u8]) -> Result<Value, ParseError> {
         // A review has some levels above its objects.
         let limits = Limits { depth: Limits::default().depth + 8, bytes: MAX_RESPONSE_BYTES, values: MAX_VALUES };

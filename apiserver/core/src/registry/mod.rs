@@ -28,7 +28,7 @@ pub use form::{Converter, Form, Source};
 pub use kind::{Kind, Scope, SelectableField};
 pub use present::Registry;
 pub use strategy::{Context, DeleteOptions, Plain, Strategy, Termination};
-pub use subresource::{Action, Connect, Exchange, ScaleFields, ScalePaths, Subresource, Variant};
+pub use subresource::{Action, Connect, Exchange, ScaleFields, Subresource, Variant};
 pub use table::{IncludeObject, Kinds};
 pub use text::Text;
 pub use translation::Translation;

@@ -20,10 +20,6 @@ pub struct Registry {
     changes: watch::Sender<u64>,
     /// The revision of the newest definition that they follow.
     followed: watch::Sender<i64>,
-    /// From which Services get their ports. It is here because [`crate::settings::Settings`] is released, and cannot grow.
-    pub node_ports: crate::port_range::PortRange,
-    /// The Service range of the other address family in a dual-stack cluster, here for the same reason.
-    pub second_service_cidr: Option<ipnet::IpNet>,
 }
 
 impl Registry {
@@ -33,15 +29,7 @@ impl Registry {
         let present = ArcSwap::from_pointee(Kinds::new(0, built_in.clone(), Vec::new()));
         let built_in = Kinds::new(0, built_in, Vec::new());
         let (changes, followed) = (watch::Sender::new(0), watch::Sender::new(0));
-        Registry {
-            built_in,
-            present,
-            count,
-            changes,
-            followed,
-            node_ports: Default::default(),
-            second_service_cidr: None,
-        }
+        Registry { built_in, present, count, changes, followed }
     }
 
     /// All kinds of this moment.
@@ -77,10 +65,6 @@ impl Registry {
     /// The built-in kind of this name, in any version.
     pub fn find_kind(&self, group: &str, kind: &str) -> Option<&Arc<Kind>> {
         self.built_in.iter().find(|known| known.group == group && known.kind == kind)
-    }
-
-    pub fn serves_group_version(&self, group: &str, version: &str) -> bool {
-        self.present.load().iter().any(|kind| kind.group == group && kind.version == version)
     }
 
     /// Prepares a kind that is to be served beside the built-in ones: it has a index in the watch cache from here on.

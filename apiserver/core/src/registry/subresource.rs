@@ -30,9 +30,7 @@ pub enum Action {
     /// The generic status endpoint.
     Status,
     /// The generic scale endpoint (autoscaling/v1 Scale).
-    Scale(ScalePaths),
-    /// The same for a kind that is defined while the server runs.
-    CustomScale(ScaleFields),
+    Scale(ScaleFields),
     /// An update of the main object under other rules (ephemeralcontainers, resize, namespaces/finalize, approval).
     Variant(Arc<dyn Variant>),
     /// One object in, one out (binding, eviction, token).
@@ -48,22 +46,6 @@ pub struct ScaleFields {
     pub status_replicas: Text,
     /// A LabelSelector object, for ReplicationController a plain map, and for custom kinds its text. May be empty.
     pub selector: Text,
-}
-
-/// The same of a built-in kind, step by step: `["spec", "replicas"]`.
-#[derive(Clone, Copy, Debug)]
-pub struct ScalePaths {
-    pub spec_replicas: &'static [&'static str],
-    pub status_replicas: &'static [&'static str],
-    pub selector: &'static [&'static str],
-}
-
-impl ScalePaths {
-    pub fn fields(&self) -> ScaleFields {
-        let [spec_replicas, status_replicas, selector] =
-            [self.spec_replicas, self.status_replicas, self.selector].map(|steps| steps.join(".").into());
-        ScaleFields { spec_replicas, status_replicas, selector }
-    }
 }
 
 /// Rules for updating the main object through a subresource; GET, PUT and PATCH follow from them.
@@ -100,15 +82,8 @@ impl Subresource {
         Subresource { name: "status", kind: None, verbs: Verb::GET_PATCH_UPDATE, action: Action::Status }
     }
 
-    pub fn scale(paths: ScalePaths) -> Subresource {
-        Subresource::scaled_by(Action::Scale(paths))
-    }
-
-    pub fn custom_scale(fields: ScaleFields) -> Subresource {
-        Subresource::scaled_by(Action::CustomScale(fields))
-    }
-
-    fn scaled_by(action: Action) -> Subresource {
+    pub fn scale(fields: ScaleFields) -> Subresource {
+        let action = Action::Scale(fields);
         Subresource { name: "scale", kind: Some(("autoscaling", "v1", "Scale")), verbs: Verb::GET_PATCH_UPDATE, action }
     }
 

@@ -76,7 +76,3 @@ fn field(schema: &Schema, name: &str, property: &Structural) -> Option<Schema> {
 
 #[cfg(test)]
 mod tests;
-
-// Its name in earlier releases.
-#[doc(hidden)]
-pub use evaluate_default as judge_default;

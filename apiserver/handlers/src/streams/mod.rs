@@ -31,7 +31,3 @@ pub const SESSIONS: [&str; 3] = ["attach", "exec", "portforward"];
 const IN_FLIGHT: usize = 4;
 /// What a client sends is cut into pieces of this size, since queues count messages. A multiple of four, so that base64 stays whole.
 const PIECE: usize = 32 << 10;
-
-// Its name in earlier releases.
-#[doc(hidden)]
-pub use agent_address as agent_place;

@@ -282,7 +282,3 @@ fn validate_host_aliases(aliases: &[Value], path: &Path, errors: &mut Errors) {
 pub fn ip(address: &str, path: &Path, errors: &mut Errors) {
     ips::ip(address, path, errors);
 }
-
-// Its name in earlier releases.
-#[doc(hidden)]
-pub use SpecOf as Place;

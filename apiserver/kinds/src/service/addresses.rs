@@ -13,7 +13,6 @@ use crate::cluster::Cluster;
 use crate::fields::Fields;
 
 /// Returns the server's own ranges, and then those of the ServiceCIDRs that are `wanted`. These are read only if the iterator gets there.
-#[doc(hidden)]
 pub fn ranges(cluster: &Cluster, wanted: fn(&Value) -> bool) -> impl Iterator<Item = IpNet> {
     let further = std::iter::once_with(move || {
         let (all, mut found) = (cluster.snapshot("networking.k8s.io", "servicecidrs"), Vec::new());

@@ -381,7 +381,3 @@ fn event(item: &WatchItem, object: Bytes) -> WatchEvent {
     };
     WatchEvent { r#type: kind.into(), object }
 }
-
-// Its name in earlier releases.
-#[doc(hidden)]
-pub use Calls as Door;

@@ -1,7 +1,6 @@
 //! The gRPC listener: mutual TLS, for Keelson's own components. The same pipeline, and JSON inside the messages.
 
 mod accepted;
-#[doc(hidden)]
 pub mod calls;
 mod endpoints;
 pub(super) mod received;
@@ -42,18 +41,9 @@ pub enum Error {
     Tls(#[from] identity::Error),
 }
 
-/// Binds and serves in the background until the shutdown, without audit.
-pub async fn serve(
-    address: SocketAddr,
-    tls: &TlsFiles,
-    pipeline: Arc<Pipeline>,
-    shutdown: Shutdown,
-) -> Result<SocketAddr, Error> {
-    serve_through(address, tls, Gate::plain(pipeline), shutdown).await
-}
-
+/// Binds and serves in the background until the shutdown.
 /// Boxed, or the whole gRPC server would be compiled in the crate that awaits it, after every change to a kind.
-pub fn serve_through(
+pub fn serve(
     address: SocketAddr,
     tls: &TlsFiles,
     gate: Arc<Gate>,

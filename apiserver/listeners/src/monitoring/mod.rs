@@ -27,18 +27,8 @@ pub struct Monitoring {
 }
 
 impl Monitoring {
-    /// Without priority and fairness.
+    /// A port that is taken costs its metrics, and not the cluster.
     pub async fn open(
-        pipeline: Arc<Pipeline>,
-        relays: Vec<Relay>,
-        at: (std::net::IpAddr, &TlsFiles),
-    ) -> Result<Monitoring, identity::Error> {
-        Monitoring::open_through(Gate::plain(pipeline), relays, at).await
-    }
-
-    /// Internal. A port that is taken costs its metrics, and not the cluster.
-    #[doc(hidden)]
-    pub async fn open_through(
         gate: Arc<Gate>,
         relays: Vec<Relay>,
         (address, files): (std::net::IpAddr, &TlsFiles),

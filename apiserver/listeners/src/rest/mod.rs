@@ -31,25 +31,6 @@ const BACKLOG: i32 = 1024;
 /// Seconds for the requests that are under way when the listener stops.
 const SHUTDOWN_TIMEOUT: u64 = 2;
 
-/// Binds and serves in the background, without audit. The handle stops it.
-pub fn serve(
-    address: SocketAddr,
-    tls: rustls::ServerConfig,
-    pipeline: Arc<Pipeline>,
-    process: Process,
-    workers: usize,
-) -> std::io::Result<(SocketAddr, ServerHandle)> {
-    let listener = Listener::bind(address, tls, Gate::plain(pipeline), process, workers)?;
-    let ((handle, server), shutdown) = (listener.start()?, listener.shutdown);
-    // A replacement would not obey the caller's handle, so a failure ends the process.
-    keelson_process::spawn(async move {
-        if let Err(error) = server.await.map_err(std::io::Error::other).flatten() {
-            shutdown.fail(format!("the REST listener failed: {error}"));
-        }
-    });
-    Ok((listener.address, handle))
-}
-
 /// The socket, which stays open while the HTTP server behind it is replaced.
 pub struct Listener {
     pub address: SocketAddr,

@@ -47,7 +47,7 @@ pub fn kind(definition: &Definition, version: &Version, source: &Arc<Source>) ->
         kind = kind.subresource(Subresource::status());
     }
     if let Some(scale) = &version.subresources.scale {
-        kind = kind.subresource(Subresource::custom_scale(ScaleFields {
+        kind = kind.subresource(Subresource::scale(ScaleFields {
             spec_replicas: without_dot(&scale.spec_replicas_path),
             status_replicas: without_dot(&scale.status_replicas_path),
             selector: without_dot(scale.label_selector_path.as_deref().unwrap_or_default()),

@@ -1,4 +1,4 @@
-//! Whether this API server and the others of its cluster can read each other's Secrets. Internal to Keelson.
+//! Whether this API server and the others of its cluster can read each other's Secrets.
 //!
 //! Names of keys prove nothing, so each server publishes samples: one known text under each of its providers for Secrets, the one that
 //! it writes with first. Servers that are away or of an earlier release are represented by the Secret that was written last.
@@ -25,20 +25,17 @@ const SAMPLE: Bytes = Bytes::from_static(b"{}");
 pub struct SecretProviders(Providers);
 
 impl Store {
-    #[doc(hidden)]
     pub fn secret_providers(&self) -> SecretProviders {
         let configured = self.encryption.rules().and_then(|rules| rules.providers(SAMPLE_KEY).cloned());
         SecretProviders(configured.unwrap_or_else(|| Providers(vec![Provider::Identity.into()])))
     }
 
     /// Fails while a KMS plugin does.
-    #[doc(hidden)]
     pub fn encryption_health(&self) -> Result<(), String> {
         self.encryption.rules().map_or(Ok(()), |rules| rules.health())
     }
 
     /// As it is stored.
-    #[doc(hidden)]
     #[keelson_process::boxed]
     pub async fn last_written_secret(&self) -> Result<Option<KeyValue>, Error> {
         let request = RangeRequest {
@@ -66,7 +63,6 @@ impl Store {
     }
 
     /// Whether the store has members on several machines.
-    #[doc(hidden)]
     #[keelson_process::boxed]
     pub async fn is_distributed(&self) -> Result<bool, Error> {
         let mut client = ClusterClient::new(self.endpoints.connect().await?.channel);

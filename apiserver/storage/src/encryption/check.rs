@@ -1,4 +1,4 @@
-//! Whether stored values can be decrypted, without a store or a server. Internal to Keelson: `keelson backup verify` asks.
+//! Whether stored values can be decrypted, without a store or a server. `keelson backup verify` uses it.
 
 use std::path::Path;
 

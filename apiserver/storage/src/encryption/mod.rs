@@ -3,9 +3,7 @@
 //! [`configuration`] reads the file, [`rules`] finds the [`providers`] of a store key, and [`ciphers`] and [`kms`] do the work.
 //! Only [`Store`](crate::Store) calls this module, so everything above it sees plain values.
 
-#[doc(hidden)]
 pub mod agreement;
-#[doc(hidden)]
 pub mod check;
 mod ciphers;
 mod configuration;
@@ -124,7 +122,6 @@ impl Controller {
 pub(crate) const MARKER: &str = "k8s:enc:undecryptable:";
 
 /// Why a value that came from [`Store`](super::Store) is no object, if that is because of its encryption.
-#[doc(hidden)]
 pub fn undecryptable(value: &[u8]) -> Option<&str> {
     if !value.starts_with(ENCRYPTED.as_bytes()) {
         return None;

@@ -16,7 +16,7 @@ use keelson_client::events::EventRecorder;
 use keelson_client::informer::{Informer, InformerOptions};
 use keelson_client::{ObjectKey, Resource};
 use keelson_routing::meta::{Kind, Meta};
-use keelson_routing::plan::{Forwarding, Objects, Owners, Plan, plan_forwards, plan_with_reservations};
+use keelson_routing::plan::{Forwarding, Objects, Owners, Plan, plan, plan_forwards};
 use keelson_routing::published::{NAMESPACE, STATE_SECRET, State, Versions};
 use keelson_routing::sources::{self, Sources, Watch, Watched, Watcher, gateway_resource};
 use keelson_routing::{CLASS, CONTROLLER};
@@ -148,7 +148,7 @@ impl Controller {
             memory.owners.entry(host.as_str().into()).or_insert_with(|| owner.as_str().into());
         }
         let objects = &watched.objects;
-        let mut plan = plan_with_reservations(objects, &watched.classes, &memory.owners, &reservations);
+        let mut plan = plan(objects, &watched.classes, &memory.owners, &reservations);
         let forwarding = plan_forwards(objects, &watched.port_routes, &mut plan);
         let (policies, addressed) = (Used::of(&watched.policies, &plan), Classes::of(&watched.classes, objects));
         memory.owners = std::mem::take(&mut plan.owners);

@@ -1,6 +1,5 @@
 //! `keelson why`, `keelson plan` and `keelson network flows`. The API server finds things out; these ask it and print its reports.
 
-#[doc(hidden)]
 pub mod network;
 pub mod plan;
 mod policies;

@@ -44,7 +44,6 @@ async fn end_pods(layout: &Layout, agent: &plan::ProcessSpec, grace: u32) {
 }
 
 /// Returns true if the standbys of the node's volumes have all of their writes. Neither its agent nor a pod may run.
-#[doc(hidden)]
 pub async fn update_standbys(layout: &Layout, cluster: &Cluster, facts: &plan::Facts, node: &str) -> bool {
     let processes = plan::processes(cluster, layout, facts);
     let Some(agent) = processes.iter().find(|process| process.name == plan::agent_process(node)) else { return false };

@@ -11,7 +11,6 @@ mod path;
 pub mod reachability;
 mod routes;
 pub mod slot;
-#[doc(hidden)]
 pub mod standard_paths;
 pub mod udev;
 pub mod wireguard;
@@ -27,7 +26,6 @@ use crate::plan::Facts;
 pub use address::{is_here, source_towards};
 pub use choosing::{Addresses, choose_address, choose_second_address};
 pub use mounts::{Mount, Table};
-#[doc(hidden)]
 pub use path::find;
 pub use routes::routes;
 

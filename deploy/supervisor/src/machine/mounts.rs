@@ -61,7 +61,6 @@ impl Table {
     }
 
     /// Its files are still at that path when it has been unmounted.
-    #[doc(hidden)]
     pub fn is_bound_to_itself(&self, mount: &Mount) -> bool {
         self.covered_by(mount).as_ref() == Some(&mount.source)
     }

@@ -76,7 +76,7 @@ impl Gateway {
             "metadata": { "namespace": "shop", "name": "web", "annotations": annotations.collect::<Value>() },
             "spec": { "ingressClassName": "ours", "rules": [{ "host": "shop.test", "http": { "paths": paths } }] },
         });
-        let mut table = plan(&site::objects(&[ingress]), &Default::default()).table;
+        let mut table = plan(&site::objects(&[ingress]), &[], &Default::default(), &Default::default()).table;
         let frontend = table.frontends.remove(&Site { address: None, port }).expect("a port of Ingresses");
         table.frontends.insert(Site { address: None, port: 0 }, frontend);
         let target = table.rules().find_map(|rule| rule.backends.first()?.target.clone()).expect("a backend");

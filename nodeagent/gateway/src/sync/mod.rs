@@ -23,7 +23,7 @@ use keelson_process::supervision::{Role, Spec, supervise};
 use keelson_process::{BoxError, Process, SocketStore};
 use keelson_routing::backend_tls::Policies;
 use keelson_routing::forward::{ListenerPort, Transport};
-use keelson_routing::plan::{Owners, plan_forwards, plan_with_reservations};
+use keelson_routing::plan::{Owners, plan, plan_forwards};
 use keelson_routing::sources::{self, Sources, Watch, Watched, Watcher};
 use keelson_routing::{addresses, published};
 use tokio::runtime::Handle;
@@ -220,7 +220,7 @@ impl Active {
         {
             objects.node_addresses = addresses.clone();
             self.owners.extend(state.owners.iter().map(|(host, owner)| (host.as_str().into(), owner.as_str().into())));
-            let mut plan = plan_with_reservations(&objects, &classes, &self.owners, reservations);
+            let mut plan = plan(&objects, &classes, &self.owners, reservations);
             let forwards = plan_forwards(&objects, &port_routes, &mut plan).forwards;
             let of_hosts = plan.table.frontends.keys().map(|site| (Transport::Tcp, site.port));
             self.wanted_ports = Some(of_hosts.chain(forwards.iter().map(|(port, _)| port)).collect());

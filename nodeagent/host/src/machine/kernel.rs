@@ -14,19 +14,16 @@ pub fn has_user_namespaces() -> bool {
 }
 
 /// Returns true if the kernel is new enough to mount the images of sized volumes.
-#[doc(hidden)]
 pub fn mounts_images() -> bool {
     is_at_least((5, 10))
 }
 
 /// Returns true if overlayfs has the mount option `volatile`.
-#[doc(hidden)]
 pub fn has_volatile_overlays() -> bool {
     is_at_least((5, 10))
 }
 
 /// Returns true if the kernel can serve and mount NFS 4, and lets nftables tell its own sockets from those of pods. It loads no module.
-#[doc(hidden)]
 pub fn has_nfs() -> bool {
     let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
     let (loaded, release) = (read("/proc/filesystems"), read("/proc/sys/kernel/osrelease"));

@@ -25,7 +25,6 @@ pub fn resolve(root: &Path, path: &Path) -> PathBuf {
 }
 
 /// Whether two paths lead to one file or directory.
-#[doc(hidden)]
 pub fn is_same(one: &Path, other: &Path) -> bool {
     let identity = |path: &Path| path.metadata().ok().map(|found| (found.dev(), found.ino()));
     identity(one).is_some_and(|found| identity(other) == Some(found))

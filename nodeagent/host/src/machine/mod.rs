@@ -1,8 +1,6 @@
 //! The machine under the node: what it has, where its mounts are, and when it is short of something.
 
-#[doc(hidden)]
 pub mod cpus;
-#[doc(hidden)]
 pub mod inotify;
 pub mod kernel;
 pub mod kubelet_directory;

@@ -88,7 +88,6 @@ impl Readings {
     }
 
     /// Only the space and the inodes of the disk that `path` lies on.
-    #[doc(hidden)]
     pub fn of_disk(path: &Path) -> io::Result<Readings> {
         let (disk, (free, whole)) = (Disk::read(path)?, inodes(path)?);
         let disk = Level { free: disk.available, whole: disk.capacity };

@@ -40,14 +40,12 @@ pub fn inodes(path: &Path) -> io::Result<(u64, u64)> {
 }
 
 /// The sizes of the file system of a directory, whose server may hang.
-#[doc(hidden)]
 pub async fn status_within(directory: &Path, timeout: Duration) -> io::Result<Statvfs> {
     let (key, inside) = (format!("the file system of {}", directory.display()), directory.join("."));
     Ok(blocking_within(&key, timeout, move || statvfs(&inside)).await??)
 }
 
 /// The kernel says "No space left on device" also when a disk has space and lacks inodes.
-#[doc(hidden)]
 pub fn name_lack_of_inodes(error: io::Error, path: &Path) -> io::Error {
     match error.kind() {
         kind @ io::ErrorKind::StorageFull => io::Error::new(kind, keelson_files::describe(path, &error)),

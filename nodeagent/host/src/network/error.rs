@@ -26,7 +26,6 @@ pub enum Error {
 }
 
 impl Error {
-    #[doc(hidden)]
     pub fn io(action: &'static str, path: impl Into<PathBuf>) -> impl FnOnce(io::Error) -> Error {
         let path = path.into();
         move |source| Error::Io { action, path, source }

@@ -4,7 +4,6 @@
 //! gets the result of the one before) and in reverse for DEL, and keeps what it ran with in files, so that DEL and
 //! CHECK see the configuration and the result of their ADD even after a restart or an edited configuration.
 
-#[doc(hidden)]
 pub mod address_table;
 mod attachments;
 mod capabilities;
@@ -12,7 +11,6 @@ mod config;
 mod error;
 mod namespace;
 mod plugin;
-#[doc(hidden)]
 pub mod tables;
 
 use std::collections::HashSet;
@@ -20,14 +18,11 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use attachments::{Attachment, Attachments};
-#[doc(hidden)]
 pub use capabilities::Capabilities;
 use config::{NetworkList, Plugin};
-#[doc(hidden)]
 pub use config::{OWN_CONFIGURATION, has_foreign_configuration};
 pub use error::Error;
 pub use namespace::NetworkNamespaces;
-#[doc(hidden)]
 pub use namespace::STANDARD_DIRECTORY;
 use plugin::{Command, Invocation, Plugins};
 use serde_json::{Value, json};
@@ -88,8 +83,7 @@ impl Network {
 
     /// Attaches; on failure what the plugins did is undone. The pod's addresses, in the order of the result.
     /// `more` has the capabilities beside `portMappings`.
-    #[doc(hidden)]
-    pub async fn add_with(&self, pod: &Pod<'_>, more: Option<&Capabilities<'_>>) -> Result<Vec<IpAddr>, Error> {
+    pub async fn add(&self, pod: &Pod<'_>, more: Option<&Capabilities<'_>>) -> Result<Vec<IpAddr>, Error> {
         let list = NetworkList::first(&self.options.conf_dir)?;
         let mut attachment = Attachment::new(&list, pod);
         if let Some(more) = more {
@@ -194,7 +188,6 @@ impl Network {
     }
 
     /// Returns the IDs of all that is attached.
-    #[doc(hidden)]
     pub fn ids(&self) -> Result<Vec<String>, Error> {
         Ok(self.attachments.all()?.into_iter().map(|attachment| attachment.container_id).collect())
     }

@@ -53,7 +53,6 @@ impl NetworkNamespaces {
     }
 
     /// From now on namespaces have a second name in `directory`, also those that exist.
-    #[doc(hidden)]
     pub fn publish_in(&self, directory: &Path) -> Result<(), Error> {
         share_as_iproute2_does(directory).map_err(Error::io("sharing", directory))?;
         self.public.get_or_init(|| directory.to_owned());
@@ -62,7 +61,6 @@ impl NetworkNamespaces {
     }
 
     /// Gives it its second name, and returns the path for CNI plugins.
-    #[doc(hidden)]
     pub fn publish(&self, name: &str) -> Result<PathBuf, Error> {
         let Some(directory) = self.public.get() else { return Ok(self.path(name)) };
         let path = public_path(directory, name);

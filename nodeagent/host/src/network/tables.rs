@@ -22,7 +22,6 @@ pub fn fingerprints() -> Result<Vec<Option<Fingerprint>>, Error> {
 
 impl Network {
     /// `subnets` are the node's own, and empty while they are unknown. Blocks, and fails if nftables changes meanwhile.
-    #[doc(hidden)]
     pub fn prune_tables(&self, subnets: &[IpNet]) -> Result<(), BoxError> {
         let (generation, mut batch) = (dump::generation()?, Batch::default());
         for version in IpVersion::BOTH {

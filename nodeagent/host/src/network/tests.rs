@@ -73,7 +73,7 @@ async fn plugins_are_chained_and_undone_in_reverse() {
     plugin(directory.path(), "first", &format!("[ $CNI_COMMAND = ADD ] && {RESULT}; exit 0"));
     plugin(directory.path(), "second", &format!("[ $CNI_COMMAND = ADD ] && {RESULT}; exit 0"));
     let netns = Path::new("/run/netns/none");
-    let addresses = network.add(&pod("sandbox", netns)).await.expect("ADD");
+    let addresses = network.add(&pod("sandbox", netns), None).await.expect("ADD");
     assert_eq!(addresses, ["10.0.0.9".parse::<IpAddr>().expect("address")]);
     assert_eq!(network.addresses("sandbox").expect("cached"), addresses);
 
@@ -105,7 +105,7 @@ async fn a_failed_add_is_undone_and_says_why() {
         "second",
         r#"[ $CNI_COMMAND = ADD ] && echo '{"code":103,"msg":"all taken","details":"of 3"}' && exit 1; exit 0"#,
     );
-    let error = network.add(&pod("sandbox", Path::new("/run/netns/none"))).await.expect_err("ADD");
+    let error = network.add(&pod("sandbox", Path::new("/run/netns/none")), None).await.expect_err("ADD");
     assert_eq!(error.to_string(), r#"plugin type="second" failed (ADD): all taken; of 3"#);
     let commands: Vec<String> = calls(directory.path()).into_iter().map(|(_, command, _)| command).collect();
     assert_eq!(commands, ["ADD", "ADD", "DEL", "DEL"]);
@@ -130,7 +130,7 @@ async fn a_pod_ends_without_a_plugin_that_was_uninstalled() {
     for name in ["first", "second"] {
         plugin(directory.path(), name, &format!("[ $CNI_COMMAND = ADD ] && {RESULT}; exit 0"));
     }
-    network.add(&pod("sandbox", Path::new("/run/netns/none"))).await.expect("ADD");
+    network.add(&pod("sandbox", Path::new("/run/netns/none")), None).await.expect("ADD");
     fs::remove_file(directory.path().join("bin/second")).expect("removed");
     network.del("sandbox").await.expect_err("it is still in the chain");
 
@@ -148,8 +148,8 @@ async fn garbage_is_what_nobody_claims() {
     }));
     plugin(directory.path(), "first", &format!("[ $CNI_COMMAND = ADD ] && {RESULT}; exit 0"));
     let netns = Path::new("/run/netns/none");
-    network.add(&pod("kept", netns)).await.expect("ADD");
-    network.add(&pod("lost", netns)).await.expect("ADD");
+    network.add(&pod("kept", netns), None).await.expect("ADD");
+    network.add(&pod("lost", netns), None).await.expect("ADD");
     fs::create_dir(directory.path().join("cache/addresses")).expect("a plugin's own state");
     network.collect_garbage(&HashSet::from(["kept".to_string()])).await.expect("GC");
     assert!(network.addresses("lost").expect("cache").is_empty());
@@ -180,7 +180,7 @@ async fn the_end_of_what_a_failing_plugin_printed_is_in_its_error() {
     let (directory, network) = setup(&chain());
     plugin(directory.path(), "first", "seq 100000 >&2; echo 'panic: no route' >&2; exit 2");
     plugin(directory.path(), "second", "exit 0");
-    let error = network.add(&pod("sandbox", Path::new("/run/netns/none"))).await.expect_err("ADD").to_string();
+    let error = network.add(&pod("sandbox", Path::new("/run/netns/none")), None).await.expect_err("ADD").to_string();
     assert!(error.ends_with(r#"100000\npanic: no route""#) && error.len() < 1000, "{error}");
 }
 
@@ -193,7 +193,7 @@ async fn a_plugin_gets_the_capabilities_that_it_declares_at_add_and_del() {
         let annotations = [("kubernetes.io/egress-bandwidth".to_owned(), rate.to_owned())].into();
         let subnets = &["10.0.0.0/24".parse().expect("a network")];
         let more = Capabilities { annotations: &annotations, dns: [&[]; 3], cgroup: "/pod", subnets, addresses: &[] };
-        network.add_with(&pod("sandbox", Path::new("/run/netns/none")), Some(&more)).await
+        network.add(&pod("sandbox", Path::new("/run/netns/none")), Some(&more)).await
     };
     for wrong in ["fast", "10", "2P"] {
         assert!(add(wrong).await.expect_err(wrong).to_string().contains("egress-bandwidth"));

@@ -97,7 +97,7 @@ impl Job {
         self.events.normal(name, "Created", "Container created");
         let (job, created) = (self.clone(), made.clone());
         let gate = move || job.apply_node_policies(&created).and_then(|()| job.context.lease_gate.check(&job.pod));
-        match self.context.runtime.start_container_with(&made.id, redaction, Box::new(gate)).await {
+        match self.context.runtime.start_container(&made.id, redaction, Box::new(gate)).await {
             Ok(started) => {
                 self.events.normal(name, "Started", "Container started");
                 Ok(Done::Container(started))
@@ -138,7 +138,7 @@ impl Job {
         let (spec, redaction) =
             self.warn_if_slow("FailedMount", describe).await?.map_err(|error| config_error(error.0))?;
         let spec = ContainerSpec { processes_of: self.target_container_id(&container.name).await?, ..spec };
-        let made = self.context.runtime.create_container_with(sandbox, &spec, extras).await;
+        let made = self.context.runtime.create_container(sandbox, &spec, extras).await;
         let made = made.map_err(|error| match error {
             runtime::Error::RunAsNonRoot | runtime::Error::RunAsUserRoot | runtime::Error::RunAsNonNumericUser(_) => {
                 let pod = spec::long_name(&self.pod);
@@ -252,7 +252,7 @@ impl Job {
             working_dir: container.working_dir.clone().filter(|directory| !directory.is_empty()),
             mounts,
             devices: Vec::new(),
-            security: security::merged_with(&self.pod, container, defaults),
+            security: security::merged(&self.pod, container, defaults),
             resources: self.container_limits(container),
             oom_score_adj: cgroups::oom_score_adj(&self.pod, container, node.memory_capacity),
             tty: container.tty.unwrap_or(false),

@@ -57,12 +57,8 @@ pub struct Job {
 
 impl Job {
     /// Executes the action, and records its span and metrics.
-    pub async fn run(self, action: Action) -> Result<Done, Failure> {
-        self.run_with(action, None).await
-    }
-
     /// `image_id` is the ID of the image that was ensured for the container which the action starts.
-    pub(crate) async fn run_with(self, action: Action, image_id: Option<String>) -> Result<Done, Failure> {
+    pub(crate) async fn run(self, action: Action, image_id: Option<String>) -> Result<Done, Failure> {
         let span = self.span(&action);
         let (began, (work, operation)) = (std::time::Instant::now(), names_in_metrics(&action));
         let mounts = action == Action::MountVolumes && spec::spec(&self.pod).volumes.is_some();
@@ -169,7 +165,7 @@ impl Job {
             container.to_mut().image_pull_policy = Some("IfNotPresent".to_owned());
         }
         let image =
-            pull_policy::ensure_in(namespace, pushed, &context.runtime, &self.events, &container, &secrets).await?;
+            pull_policy::ensure(namespace, pushed, &context.runtime, &self.events, &container, &secrets).await?;
         if let Some(last_run) = last_run {
             last_run.note(&container.name, asked, &image.reference, &image.image_id).await.map_err(|error| {
                 pull_policy::Failure { reason: Reason::new("ImageInspectError", error.to_string()), retry: true }

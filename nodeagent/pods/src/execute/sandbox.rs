@@ -54,7 +54,7 @@ impl Job {
             addresses: published.map_err(|error| self.report_sandbox_failure(error))?.unwrap_or_default(),
             containers: cgroups::of_containers(&self.pod),
         };
-        let made = throttled(&self.context.starts, self.context.runtime.create_sandbox_with(&spec, details)).await;
+        let made = throttled(&self.context.starts, self.context.runtime.create_sandbox(&spec, details)).await;
         let sandbox = made.map_err(|error| self.report_sandbox_failure(error))?;
         Ok(Done::Sandbox(sandbox))
     }
@@ -142,7 +142,7 @@ impl Job {
     fn sandbox_spec(&self, attempt: u32) -> SandboxSpec {
         let pod = spec::spec(&self.pod);
         let node = &self.context.node;
-        let (dns, warnings) = dns::config_and_warnings(&self.pod, &node.dns, &dns::host_config(&node.resolv_conf));
+        let (dns, warnings) = dns::config(&self.pod, &node.dns, &dns::host_config(&node.resolv_conf));
         for (reason, message) in warnings {
             self.events.pod_warning(reason, &message);
         }

@@ -188,10 +188,6 @@ static UNVERIFIED: LazyLock<Arc<ClientConfig>> = LazyLock::new(|| {
     Arc::new(builder.with_no_client_auth())
 });
 
-// Its name in earlier releases.
-#[doc(hidden)]
-pub use Reply as Answer;
-
 #[cfg(test)]
 mod tests {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};

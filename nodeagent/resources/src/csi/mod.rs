@@ -42,7 +42,6 @@ use crate::volumes::tokens::Tokens;
 const DRIVER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// This is the error of a volume that the node has no room to attach. Its pod has to go to another node.
-#[doc(hidden)]
 pub const LIMIT_REACHED: &str = "Node has reached its volume attachment limit, rejecting pod.";
 
 pub struct Csi {

@@ -11,7 +11,6 @@ pub fn expand<'a>(text: &str, lookup: impl Fn(&str) -> Option<&'a str>) -> Strin
 }
 
 /// An environment as a table for lookups.
-#[doc(hidden)]
 pub fn by_name(environment: &[(String, String)]) -> HashMap<&str, &str> {
     environment.iter().rev().map(|(name, value)| (name.as_str(), value.as_str())).collect()
 }

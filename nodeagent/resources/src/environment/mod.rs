@@ -7,7 +7,6 @@ pub mod files;
 pub mod services;
 pub mod variables;
 
-#[doc(hidden)]
 pub use budget::Budget;
 
 /// Configuration that cannot be resolved now: `CreateContainerConfigError`, with upstream's text. It is tried again.

@@ -20,13 +20,11 @@ pub fn path(pod_directory: &Path, volume: &Volume) -> Option<PathBuf> {
 }
 
 /// Returns the target of `link`, or `None` if it is not a symlink. Does not touch a mount at that path, which may hang.
-#[doc(hidden)]
 pub fn target(link: &Path) -> Option<PathBuf> {
     links_in(link.parent()?).ok()?.into_iter().find(|(found, _)| found == link).map(|(_, target)| target)
 }
 
 /// The path of a local or a hostPath PersistentVolume.
-#[doc(hidden)]
 pub fn path_on_node(persistent: &PersistentVolume) -> Option<PathBuf> {
     let source = persistent.spec.as_ref()?;
     let named = source.local.as_ref().map(|local| &local.path).or(source.host_path.as_ref().map(|host| &host.path));
@@ -34,7 +32,6 @@ pub fn path_on_node(persistent: &PersistentVolume) -> Option<PathBuf> {
 }
 
 /// Returns true if the volume's `persistentVolumeClaim` or `csi` source sets `readOnly`.
-#[doc(hidden)]
 pub fn is_read_only(volume: &Volume) -> bool {
     let of_claim = volume.persistent_volume_claim.as_ref().and_then(|claim| claim.read_only);
     of_claim.or(volume.csi.as_ref().and_then(|inline| inline.read_only)) == Some(true)
@@ -98,7 +95,6 @@ pub fn set_up(directories: &Directories, link: &Path, pod: &Pod, persistent: &Pe
 
 /// Makes a PersistentVolume available at `link`: by a symlink for local and hostPath, by a mount for NFS. Applies fsGroup to a
 /// local volume, but never creates its directory. Blocks.
-#[doc(hidden)]
 pub fn set_up_existing(link: &Path, pod: &Pod, persistent: &PersistentVolume) -> Result<(), Problem> {
     let source = persistent.spec.clone().unwrap_or_default();
     let target = if let Some(local) = &source.local {
@@ -165,10 +161,6 @@ pub fn claims(pod: &Pod) -> impl Iterator<Item = (&Volume, String)> {
     let volumes = spec::spec(pod).volumes.iter().flatten();
     volumes.filter_map(|volume| Some((volume, claim_behind(spec::name(pod), volume)?)))
 }
-
-// Its name in earlier releases.
-#[doc(hidden)]
-pub use evaluate as judge;
 
 #[cfg(test)]
 mod tests {

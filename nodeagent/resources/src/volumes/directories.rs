@@ -51,7 +51,6 @@ impl Directories {
 
     /// Returns true if the built-in provisioner created the volume for this node, even if the node had another root directory
     /// then.
-    #[doc(hidden)]
     pub fn was_provisioned_here(&self, volume: &PersistentVolume) -> bool {
         let metadata = &volume.metadata;
         let says = |map: &Option<std::collections::BTreeMap<String, String>>, key: &str, value: &str| {
@@ -80,7 +79,6 @@ impl Directories {
     }
 
     /// Mounts the volume if it is an image, and returns whether its data is at its path.
-    #[doc(hidden)]
     pub fn provide(&self, volume: &PersistentVolume) -> std::io::Result<bool> {
         let (images, [name, _]) = (self.images(), identity(volume));
         match image_mode(volume).filter(|_| self.keeps(volume)) {
@@ -111,7 +109,6 @@ impl Directories {
     }
 
     /// Gives up the volume's data for good. This commits a move.
-    #[doc(hidden)]
     pub fn leave(&self, volume: &PersistentVolume, departure: &Departure) -> std::io::Result<()> {
         let [name, uid] = identity(volume);
         if image_mode(volume).is_some() {
@@ -139,7 +136,6 @@ impl Directories {
     }
 
     /// Activates the copy that a move or a failover has chosen. Returns where the volume has gone, if a later one has taken it away.
-    #[doc(hidden)]
     pub fn settle_move(&self, volume: &PersistentVolume) -> std::io::Result<Option<Departure>> {
         let Some(transit) = self.transit(volume)? else { return Ok(None) };
         let ([name, uid], generation) = (identity(volume), state_of(volume).generation());
@@ -155,7 +151,6 @@ impl Directories {
     }
 
     /// Returns the UIDs of the pods whose directories have a symlink to the volume.
-    #[doc(hidden)]
     pub fn users(&self, volume: &PersistentVolume) -> std::io::Result<Vec<String>> {
         self.users_of(&self.path(volume).unwrap_or_default())
     }
@@ -236,7 +231,6 @@ fn identity(volume: &PersistentVolume) -> [&str; 2] {
 }
 
 /// Returns the targets of the symlinks to one pod's claimed and CSI volumes.
-#[doc(hidden)]
 pub fn links_of(pod_directory: &Path) -> std::io::Result<Vec<PathBuf>> {
     Ok(links_in(&super::all(pod_directory).join(CLAIMS))?.into_iter().map(|(_, target)| target).collect())
 }

@@ -5,33 +5,25 @@
 //! whenever its source does, by [`atomic_writer`].
 
 pub mod atomic_writer;
-#[doc(hidden)]
 pub mod certificates;
 pub mod claimed;
 pub mod directories;
 mod empty_dir;
-#[doc(hidden)]
 pub mod exclusive;
 mod host_path;
-#[doc(hidden)]
 pub mod local_mounts;
 pub mod mounts;
 mod nested;
 mod nfs;
 pub mod ownership;
 pub mod payload;
-#[doc(hidden)]
 pub mod provision;
-#[doc(hidden)]
 pub mod room;
-#[doc(hidden)]
 pub mod shared;
-#[doc(hidden)]
 pub mod standbys;
 pub mod sub_paths;
 mod tmpfs;
 pub mod tokens;
-#[doc(hidden)]
 pub mod trust_bundles;
 mod unmounting;
 
@@ -104,7 +96,6 @@ pub fn path(pod_directory: &Path, volume: &Volume) -> Option<PathBuf> {
 }
 
 /// Returns the directory that holds all volumes of a pod.
-#[doc(hidden)]
 pub fn all(pod_directory: &Path) -> PathBuf {
     pod_directory.join("volumes")
 }
@@ -124,7 +115,6 @@ fn in_memory(volume: &Volume) -> bool {
 }
 
 /// Returns true if the container can write to a volume that outlives its pod and may lie on the node's own disk.
-#[doc(hidden)]
 pub fn writes_persistent_data(pod: &Pod, container: &Container) -> bool {
     let mut persistent = (spec::spec(pod).volumes.iter().flatten())
         .filter(|volume| volume.persistent_volume_claim.is_some() || volume.host_path.is_some());
@@ -169,26 +159,12 @@ pub fn make_mount_point(path: &Path) -> Result<bool, Failure> {
     tmpfs::is_mount_point(path).map_err(Failure::at("stat", path))
 }
 
-/// Sets up a pod's volume from `persistent`, the PersistentVolume that its claim is bound to. Blocks.
-pub fn set_up_claimed(
-    directories: &Directories,
-    pod_directory: &Path,
-    pod: &Pod,
-    volume: &Volume,
-    persistent: &PersistentVolume,
-) -> Result<(), Error> {
-    let link = path(pod_directory, volume).ok_or_else(|| Error::Unsupported { volume: volume.name.clone() })?;
-    claimed::set_up(directories, &link, pod, persistent)
-        .map_err(|problem| problem.of(persistent.metadata.name.as_deref().unwrap_or_default()))
-}
-
 /// Creates the volume's symlink in the pod's directory. It points to `target`, where the content has been prepared. Blocks.
 pub fn lead_to(pod_directory: &Path, volume: &Volume, target: &Path) -> Result<(), Error> {
     let link = path(pod_directory, volume).ok_or_else(|| Error::Unsupported { volume: volume.name.clone() })?;
     claimed::ensure_symlink(&link, target).map_err(|failure| failure.of(&volume.name))
 }
 
-#[doc(hidden)]
 pub fn fs_group(pod: &Pod) -> Option<u32> {
     let security = spec::spec(pod).security_context.as_ref()?;
     security.fs_group.and_then(|group| u32::try_from(group).ok())

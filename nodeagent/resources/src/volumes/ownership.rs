@@ -31,7 +31,6 @@ pub fn give_to_pod(path: &Path, pod: &Pod) -> Result<(), Failure> {
 }
 
 /// Applies the pod's fsGroup to a shared volume, unless its root has that group. Pods on other nodes may be using its files.
-#[doc(hidden)]
 pub fn give_shared_to_pod(path: &Path, pod: &Pod) -> Result<(), Failure> {
     super::fs_group(pod).map_or(Ok(()), |group| set_tree_group(path, group, true))
 }

@@ -65,7 +65,6 @@ impl Origin<'_> {
     }
 
     /// Returns a volume's files like [`Self::files`], and charges their size to a budget that several volumes share.
-    #[doc(hidden)]
     pub fn files_within(
         &self,
         volume: &Volume,

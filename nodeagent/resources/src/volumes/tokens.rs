@@ -92,7 +92,6 @@ impl Tokens {
     }
 
     /// Like [`Tokens::get`], but returns the token that was last saved in `folder` while the node is offline.
-    #[doc(hidden)]
     pub async fn get_or_saved(
         &self,
         pod: &Pod,
@@ -117,7 +116,6 @@ impl Tokens {
     }
 
     /// Calls `wake` with the uid of each pod that has tokens, when the clock was set: their timers do not notice. Never returns.
-    #[doc(hidden)]
     pub async fn follow_clock<Woken: Future<Output = ()>>(&self, wake: impl Fn(String) -> Woken) {
         let mut before = Clocks::now();
         loop {

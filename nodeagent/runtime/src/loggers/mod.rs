@@ -34,7 +34,6 @@ const RESTARTS: Backoff = Backoff::new(Duration::from_millis(10), PERIOD);
 type Found = Option<(Logger, [File; 2])>;
 
 impl Runtime {
-    #[doc(hidden)]
     #[keelson_process::boxed]
     pub async fn supervise_loggers(&self) {
         let (mut events, tick) = (self.events(), Notify::new());
@@ -94,7 +93,6 @@ impl Runtime {
     }
 
     /// Removes the chosen log files of any run of the container.
-    #[doc(hidden)]
     pub async fn remove_logs(&self, container: &Container, is_chosen: impl Fn(Name) -> bool + Send + 'static) {
         let log = container.log_path.clone();
         let removal =

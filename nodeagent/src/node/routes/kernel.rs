@@ -91,7 +91,7 @@ impl Kernel {
 
     /// Makes the kernel's table show exactly `wanted` among our routes. What fails is tried again at the next call. `own` has the
     /// subnet of this node's pods in each family, and `uplink` the node's first address.
-    pub async fn apply_for(&mut self, wanted: &Ways, uplink: Option<&Uplink>, own: &[IpNet]) -> Result<(), Error> {
+    pub async fn apply(&mut self, wanted: &Ways, uplink: Option<&Uplink>, own: &[IpNet]) -> Result<(), Error> {
         let has_tunnel = wanted.values().any(|way| matches!(way, Way::Tunnel(_)));
         self.tunnel = match uplink {
             Some(uplink) if has_tunnel => Some(tunnel::ensure(&self.handle, uplink, own).await?),
@@ -110,7 +110,7 @@ impl Kernel {
         changed
     }
 
-    /// Sets these routes, and removes those without a way. The tunnel stays as [`Kernel::apply_for`] has left it.
+    /// Sets these routes, and removes those without a way. The tunnel stays as [`Kernel::apply`] has left it.
     pub(crate) async fn change(&mut self, routes: Vec<(IpNet, Option<Way>)>) -> Result<(), Error> {
         let mut outcome = Ok(());
         for (subnet, way) in routes {

@@ -24,9 +24,6 @@ use keelson_client::cloud;
 pub use kernel::Kernel;
 pub use notices::Notices;
 
-#[doc(hidden)]
-pub use crate::released::{Cidr, Programmer, Routes, wanted, ways};
-
 /// What a tunnel adds to each packet, at most: the figure that upstream's network plugins reckon with.
 const TUNNEL_OVERHEAD: u32 = 50;
 const TUNNEL_OVERHEAD_IPV6: u32 = 70;
@@ -71,12 +68,7 @@ pub type Ways = BTreeMap<IpNet, Way>;
 
 /// The routes that this node needs: pure. It has an uplink for each of its addresses, in their order. Without any, every node counts
 /// as a neighbour.
-pub fn ways_by<'a>(
-    own_name: &str,
-    own_ips: &[IpAddr],
-    uplinks: &[Uplink],
-    nodes: impl Iterator<Item = &'a Node>,
-) -> Ways {
+pub fn ways<'a>(own_name: &str, own_ips: &[IpAddr], uplinks: &[Uplink], nodes: impl Iterator<Item = &'a Node>) -> Ways {
     let (own, others): (Vec<_>, Vec<_>) = nodes.partition(|node| node.metadata.name.as_deref() == Some(own_name));
     let origin = Origin::new(own.first().copied(), own_ips, uplinks);
     others.into_iter().flat_map(|node| origin.ways_to(node)).collect()
@@ -152,7 +144,7 @@ pub fn pod_mtu(uplink: &Uplink, routes: &Ways) -> u32 {
     if has_tunnel { mtu.saturating_sub(uplink.tunnel_overhead()) } else { mtu }
 }
 
-/// The same with the uplinks of [`ways_by`]; none without any.
+/// The same with the uplinks of [`ways`]; none without any.
 pub(super) fn pod_mtu_by(uplinks: &[Uplink], routes: &Ways) -> Option<u32> {
     Some(uplinks.iter().map(|uplink| uplink.mtu).fold(pod_mtu(uplinks.first()?, routes), u32::min))
 }
@@ -182,7 +174,7 @@ mod tests {
         let own = ["192.0.2.1".parse().expect("an address")];
         let uplink = Uplink { index: 2, network: "192.0.2.1/24".parse().expect("a network"), mtu: 1500 };
         let shown = |uplink: Option<&Uplink>| -> Vec<String> {
-            let routes = ways("a", &own, uplink, nodes.iter());
+            let routes = ways("a", &own, uplink.map(std::slice::from_ref).unwrap_or_default(), nodes.iter());
             routes.iter().map(|(subnet, way)| format!("{subnet} {way:?}")).collect()
         };
         assert_eq!(shown(Some(&uplink)), ["10.244.1.0/24 Link(192.0.2.2)", "10.244.5.0/24 Tunnel(198.51.100.2)"]);
@@ -206,7 +198,7 @@ mod tests {
             let node =
                 json!({"spec": {"podCIDRs": ["10.244.1.0/24", "fd00:1::/64"]}, "status": {"addresses": addresses}});
             let node: Node = serde_json::from_value(node).expect("a node");
-            let ways: Vec<Way> = ways_by("a", &[], uplinks, [&node].into_iter()).into_values().collect();
+            let ways: Vec<Way> = ways("a", &[], uplinks, [&node].into_iter()).into_values().collect();
             assert_eq!(format!("{ways:?}"), format!("[Link(192.0.2.2), {expected}]"));
         }
     }

@@ -34,7 +34,7 @@ impl Notices {
 
     /// Returns when the ways to other nodes may no longer be as they were made; false when nothing more will be heard. It can be
     /// given up and called again. The removal of a route to a subnet that `is_routed` denies is the agent's own doing.
-    pub(crate) async fn disturbed_on(&mut self, uplinks: &[Uplink], is_routed: impl Fn(&IpNet) -> bool) -> bool {
+    pub async fn disturbed(&mut self, uplinks: &[Uplink], is_routed: impl Fn(&IpNet) -> bool) -> bool {
         while let Some(notice) = self.messages.next().await {
             match notice.map(|(message, _)| message.payload) {
                 Ok(NetlinkPayload::InnerMessage(change)) if !matters(&change, uplinks, &is_routed) => {}

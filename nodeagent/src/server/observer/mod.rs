@@ -49,7 +49,7 @@ impl Observer for NodeService {
         for pod in pods.iter().filter(|pod| !spec::is_host_network(pod)) {
             let addresses = pod.status.iter().flat_map(|status| status.pod_ips.iter().flatten());
             let own = addresses.flat_map(|address| queries.iter().filter(|query| query.client == address.ip));
-            let searches = dns::config_and_warnings(pod, &node.dns, &host).0.searches;
+            let searches = dns::config(pod, &node.dns, &host).0.searches;
             seen.lookups.extend(lookups::failed(own, &searches, &node.dns.domain, spec::uid(pod)));
         }
         for part in [of_gateway, strains] {

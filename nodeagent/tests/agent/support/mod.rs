@@ -7,7 +7,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use nodeagent::runtime::{
+use nodeagent_runtime::{
     Container, ContainerSpec, DnsConfig, Options, PodDetails, PodIdentity, Runtime, Sandbox, SandboxSpec,
 };
 use serde_json::json;
@@ -151,7 +151,7 @@ impl Node {
     }
 
     pub async fn connect(&self) -> Runtime {
-        Runtime::connect(self.options()).await.expect("connect to containerd")
+        Runtime::connect(self.options(), std::net::Ipv4Addr::LOCALHOST.into()).await.expect("connect to containerd")
     }
 
     pub fn sandbox_spec(&self, name: &str) -> SandboxSpec {
@@ -236,7 +236,7 @@ pub enum Holder {
 
 pub async fn create_sandbox(runtime: &Runtime, spec: &SandboxSpec, holder: Holder) -> Sandbox {
     let details = PodDetails { may_omit_pause: holder == Holder::Mounts, ..PodDetails::default() };
-    runtime.create_sandbox_with(spec, details).await.expect("sandbox")
+    runtime.create_sandbox(spec, details).await.expect("sandbox")
 }
 
 pub fn container_spec(name: &str, script: &str) -> ContainerSpec {
@@ -251,8 +251,8 @@ pub fn container_spec(name: &str, script: &str) -> ContainerSpec {
 }
 
 pub async fn run(runtime: &Runtime, sandbox: &Sandbox, spec: &ContainerSpec) -> Container {
-    let container = runtime.create_container(sandbox, spec).await.expect("create container");
-    runtime.start_container(&container.id).await.expect("start container")
+    let container = runtime.create_container(sandbox, spec, Default::default()).await.expect("create container");
+    runtime.start_container(&container.id, Default::default(), Box::new(|| Ok(()))).await.expect("start container")
 }
 
 pub async fn exited(runtime: &Runtime, id: &str) -> Container {

@@ -1,9 +1,8 @@
-//! The iterators that spread a backup's work over threads. Internal: it has only what rustic_core calls.
+//! The iterators that spread a backup's work over threads. It has only what rustic_core calls.
 //!
 //! The crate `pariter` hands each file through about ten threads, which costs a small file more than reading and encrypting it.
 //! This crate uses other threads only while the items are slow, such as large files or those of a cold disk.
 
-#![doc(hidden)]
 #![forbid(unsafe_code)]
 
 use std::collections::VecDeque;

@@ -1,11 +1,10 @@
-//! The Rabin fingerprint by which backups cut files into chunks. Internal: it has only what rustic_core calls.
+//! The Rabin fingerprint by which backups cut files into chunks. It has only what rustic_core calls.
 //!
 //! rustic_core makes a new fingerprint for each file. The crate `rustic_cdc` then computes its tables by 16,000 divisions, which is
 //! most of what a small file costs. The tables are linear in their index, so this crate computes eight entries of each, and adds those up.
 //!
 //! The values must stay those of `rustic_cdc`, or the next backup of a large file would share no chunk with the last.
 
-#![doc(hidden)]
 #![forbid(unsafe_code)]
 
 /// A polynomial over GF(2), whose bit `n` is the coefficient of x^n.

@@ -76,7 +76,6 @@ impl EventRecorder {
     }
 
     /// With an `action`, the event also has the fields of one that was written through events.k8s.io.
-    #[doc(hidden)]
     pub fn record(
         &self,
         about: &ObjectReference,

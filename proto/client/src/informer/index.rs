@@ -34,11 +34,6 @@ pub const OWNER: &str = "owner";
 /// The name for an index by [`node_name`].
 pub const NODE: &str = "node";
 
-/// Indexes an object by the UIDs of all its owners.
-pub fn owner_uids<K: Object>(object: &K) -> Vec<String> {
-    object.metadata().owner_references.iter().flatten().map(|owner| owner.uid.clone()).collect()
-}
-
 /// Indexes an object by the UID of its controlling owner.
 pub fn controller_uid<K: Object>(object: &K) -> Vec<String> {
     let owners = object.metadata().owner_references.iter().flatten();

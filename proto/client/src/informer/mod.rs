@@ -214,14 +214,12 @@ impl<K: Cached> Informer<K> {
     /// wake-up.
     ///
     /// `concerns` runs under this cache's lock, so it must not read a cache whose own filters read this one.
-    #[doc(hidden)]
     pub fn subscribe_to(&self, concerns: impl Fn(&K) -> bool + Send + Sync + 'static) -> Subscription<K> {
         let mailbox = subscription::Mailbox::filtered(Box::new(move |object| concerns(typed(object))));
         Subscription::new(self.cache.attach(mailbox))
     }
 
     /// Whether the namespace has any object.
-    #[doc(hidden)]
     pub fn has_any_in(&self, namespace: &str) -> bool {
         self.cache.has_any_in(namespace)
     }

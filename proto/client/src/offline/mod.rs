@@ -1,4 +1,4 @@
-//! The offline cache, from which the processes of an autonomous node start while no API server responds. Internal to Keelson.
+//! The offline cache, from which the processes of an autonomous node start while no API server responds.
 //!
 //! Each watch and each pod has a [`Folder`] in it. Nothing is read from there while a server responds, even if that denies the request.
 

@@ -1,10 +1,9 @@
-//! Fast failover: how the cluster knows that a silent node has stopped its pods. Internal: nothing here is promised to other programs.
+//! Fast failover: how the cluster knows that a silent node has stopped its pods.
 //!
 //! A [`voter`] of the store gives promises, a node's [`holder`] counts them into a lease, its agent writes each pod's [`binding`] to
 //! that lease, and the controller's [`takeover`] replaces the pod when a [`survey`] shows that the lease has expired. These modules are
 //! pure: each time is an argument, read from the caller's own clock. docs/internals/fencing.md has the argument and its assumptions.
 
-#![doc(hidden)]
 #![forbid(unsafe_code)]
 
 pub mod binding;

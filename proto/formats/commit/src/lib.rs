@@ -1,9 +1,8 @@
-//! Finds the commit from which a binary is built. Internal: nothing here is promised to other programs.
+//! Finds the commit from which a binary is built.
 //!
 //! It is a macro so that a new commit recompiles only each binary's `main`. A build script would recompile the libraries too, and the
 //! crate `git-version` follows the index, which `git status` rewrites.
 
-#![doc(hidden)]
 #![forbid(unsafe_code)]
 
 use std::path::Path;

@@ -15,7 +15,6 @@ const TUNING: [&str; 6] = ["expire", "health_check", "max_concurrent", "max_fail
 
 /// Name servers that know the same names.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct Upstreams {
     /// If there is none, every query fails.
     pub addresses: Box<[SocketAddr]>,

@@ -1,9 +1,8 @@
-//! The ConfigMap `coredns-custom` of k3s and AKS: the directives `hosts`, `rewrite name` and `forward` of CoreDNS's Corefile. Internal to Keelson.
+//! The ConfigMap `coredns-custom` of k3s and AKS: the directives `hosts`, `rewrite name` and `forward` of CoreDNS's Corefile.
 //!
 //! Each node's DNS server applies the [`Rules`], and one controller reports the [`Problem`]s. Reading never fails: a line that cannot
 //! be used is left out, and the others hold. The result depends on no earlier version, so a node that joins later responds like the rest.
 
-#![doc(hidden)]
 #![forbid(unsafe_code)]
 
 mod forward;

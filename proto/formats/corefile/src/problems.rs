@@ -17,7 +17,6 @@ pub struct Line<'a> {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct Problem {
     pub key: String,
     pub line: usize,

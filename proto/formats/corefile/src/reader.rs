@@ -20,7 +20,6 @@ const TUNING: [&str; 11] =
     ["bufsize", "cache", "debug", "errors", "health", "loadbalance", "log", "loop", "prometheus", "ready", "reload"];
 
 /// Reads the data of the ConfigMap. `own` has the addresses of the cluster's DNS server, on which the problems do not depend.
-#[doc(hidden)]
 pub fn read(data: &BTreeMap<String, String>, own: &[IpAddr]) -> (Rules, Vec<Problem>) {
     let (rules, problems, files, counts) = Default::default();
     let mut reader = Reader { data, own, rules, problems, files, counts };

@@ -21,13 +21,11 @@ pub struct Block {
 }
 
 #[derive(Default)]
-#[doc(hidden)]
 pub struct Rules {
     by_zone: HashMap<String, Vec<Arc<Block>>>,
 }
 
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct Route<'a> {
     /// The name that is resolved in place of the one that was asked for.
     pub rewritten: Option<String>,
@@ -37,7 +35,6 @@ pub struct Route<'a> {
 }
 
 #[derive(Debug)]
-#[doc(hidden)]
 pub enum Source<'a> {
     /// The cluster, or else the node's resolvers.
     Default,

@@ -50,9 +50,3 @@ impl Malformed {
 
 #[cfg(test)]
 mod tests;
-
-// Their names in earlier releases.
-#[doc(hidden)]
-pub use Rejection as Refusal;
-#[doc(hidden)]
-pub use SchemaNode as Place;

@@ -15,7 +15,3 @@ mod resource;
 
 pub use self::document::{Document, Documents, V2_PROTOBUF, V2_PROTOBUF_RESPONSE};
 pub use self::resource::{Custom, Foreign, Resource, Served, Subresource};
-
-// Its name in earlier releases.
-#[doc(hidden)]
-pub use V2_PROTOBUF_RESPONSE as V2_PROTOBUF_ANSWER;

@@ -17,7 +17,6 @@ mod facts;
 mod go;
 mod model;
 mod normalize;
-mod openapi_source;
 mod reference;
 mod served;
 
@@ -27,14 +26,12 @@ pub use self::builder::BuildError;
 pub use self::bytes::{canonical_bytes, is_canonical_base64};
 pub use self::decode::{DecodeError, FieldValidation, decode, decode_with};
 pub use self::default::default;
-#[doc(hidden)]
 pub use self::disabled::drop_disabled;
 pub use self::equality::{equivalent, identical, respell};
 pub use self::model::{Definitions, ListType, PatchStrategy, Shape};
 pub(crate) use self::model::{Field, FieldFlags, NodeId, TypeId};
 pub(crate) use self::normalize::{complete, is_always_written, is_null_when_unset, is_omitted};
 pub use self::reference::{OwnedSchema, SchemaRef};
-#[doc(hidden)]
 pub use self::served::{Source, as_served, as_stored};
 pub use keelson_formats::json::{Limits, ParseError, Parsed, parse_json};
 pub(crate) use keelson_formats::path::Path;

@@ -1,4 +1,4 @@
-//! The annotations that control the backups of volumes, and show their state. Internal.
+//! The annotations that control the backups of volumes, and show their state.
 
 /// On a claim or a namespace, as an annotation or a label: with `false`, the data is in no backup.
 pub const BACKUP: &str = "keelson.dev/backup";

@@ -1,4 +1,4 @@
-//! A local volume outlives its deleted claim for a while, so that `keelson undelete` can bring the data back. Internal.
+//! A local volume outlives its deleted claim for a while, so that `keelson undelete` can bring the data back.
 //!
 //! The PersistentVolume stays Released, and is deleted as usual when its time is over. So the API shows what is kept, and each step
 //! is a conditional write to that one object: a volume is either bound again or erased.

@@ -1,4 +1,4 @@
-//! Recognizes the updates of objects that make a controller delete a volume's data. Internal to Keelson.
+//! Recognizes the updates of objects that make a controller delete a volume's data.
 
 use std::ops::Range;
 

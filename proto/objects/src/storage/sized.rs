@@ -1,4 +1,4 @@
-//! Volumes of the class `sized`, each of which is an image file on its node. Internal.
+//! Volumes of the class `sized`, each of which is an image file on its node.
 //!
 //! The class has a provisioner of its own, so that controllers of an earlier release give its claims no plain directory. Its
 //! PersistentVolumes are [local ones](super::directories) in all but their path, so they are kept, moved and backed up alike. That

@@ -1,4 +1,4 @@
-//! Snapshots of [sized](super::sized) volumes. Internal.
+//! Snapshots of [sized](super::sized) volumes.
 //!
 //! The controller does what upstream's snapshot controller does: it gives a VolumeSnapshot a VolumeSnapshotContent, and copies the
 //! status back. The agent does what a CSI driver's sidecar does, for the contents that have its node's

@@ -1,10 +1,9 @@
-//! An attribute that has an `async fn` compiled once, in its own crate. Internal: nothing here is promised to other programs.
+//! An attribute that has an `async fn` compiled once, in its own crate.
 //!
 //! rustc compiles the body of an `async fn` in each crate that awaits it, with all that it awaits in turn, and each of those crates
 //! proves again that the whole future is `Send`. Neither reaches through a `Box<dyn Future>`. The crates `async-trait` and
 //! `async-recursion` box futures too, but change the function's signature, which may be a released one.
 
-#![doc(hidden)]
 #![forbid(unsafe_code)]
 
 use proc_macro::TokenStream;

@@ -1,10 +1,8 @@
-//! The one way in which Keelson writes files. Internal: nothing here is promised to other programs.
+//! The one way in which Keelson writes files.
 //!
 //! Whoever writes says whether the change has to outlive a power cut, as in `Durable.write(path, content, 0o600)`. Either way a
 //! running reader sees the old file or the new one, with its mode, and [`read`] notices if a byte of it has changed since.
 //! `tests/tests/repository/writes.rs` keeps the other ways out of the shipped code. Everything here blocks.
-
-#![doc(hidden)]
 
 mod checksum;
 pub mod damage;

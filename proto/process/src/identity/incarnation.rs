@@ -1,4 +1,4 @@
-//! Which life of its cluster a component belongs to. Internal to Keelson.
+//! Which life of its cluster a component belongs to.
 //!
 //! A restore or a recovery begins a new incarnation of a cluster under the same CA, with a higher number. The number stands in the
 //! certificate of every component, so only the CA can assign it and every TLS handshake carries it. A component's certificate

@@ -3,19 +3,15 @@
 //! An identity is a client certificate's common name (the user) and organizations (the groups), as Kubernetes reads them.
 
 mod files;
-#[doc(hidden)]
 pub mod incarnation;
 mod live;
 mod peer;
 pub mod revocation;
-#[doc(hidden)]
 pub mod signature;
 
 pub use files::TlsFiles;
-#[doc(hidden)]
 pub use keelson_tls::{Bundle, verifier, x509};
 #[doc(inline)]
 pub use keelson_tls::{ClientAuth, Error, TlsMaterial, Trust};
-#[doc(hidden)]
 pub use live::server_verifier;
 pub use peer::Identity;

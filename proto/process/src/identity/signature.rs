@@ -1,4 +1,4 @@
-//! Messages that are signed with the key of a certificate, outside of TLS. Internal to Keelson.
+//! Messages that are signed with the key of a certificate, outside of TLS.
 
 use std::time::Duration;
 

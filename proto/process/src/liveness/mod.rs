@@ -1,4 +1,4 @@
-//! A process is live while the work that waits in it makes progress. Internal: nothing here is promised to other programs.
+//! A process is live while the work that waits in it makes progress.
 //!
 //! Only what the process could do by itself counts. A request that waits for a quorum, for the API server or for a shim is no stall,
 //! because a restart would not help it. Nothing here has a timer: stalls are found when `/livez` or the supervisor asks.

@@ -19,7 +19,6 @@ mod inbox;
 mod loops;
 mod spec;
 mod supervisor;
-#[doc(hidden)]
 pub mod vital;
 
 pub use actor::Actor;
@@ -29,7 +28,3 @@ pub use inbox::{Inbox, Rejected};
 pub use loops::{LoopSupervisor, caught};
 pub use spec::{Escalation, Spec};
 pub use supervisor::supervise;
-
-// Its name in earlier releases.
-#[doc(hidden)]
-pub use Actor as Role;

@@ -1,4 +1,4 @@
-//! Long-lived work that cannot be restarted by itself. Internal to Keelson.
+//! Long-lived work that cannot be restarted by itself.
 //!
 //! A writer thread may leave its state half changed, and the handles of a netlink connection are useless without it. Rust would let
 //! the process live on without such a part. Here its panic ends the process, which the machine's supervisor then starts again.

@@ -27,5 +27,4 @@ macro_rules! traced {
     };
 }
 
-#[doc(hidden)]
 pub use tracing::info_span as __span;

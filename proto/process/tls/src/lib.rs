@@ -1,8 +1,7 @@
-//! TLS configurations from certificates in PEM. Internal: other programs find these types in `keelson_process::identity`.
+//! TLS configurations from certificates in PEM.
 //!
 //! Unlike that crate it needs nothing of Linux, so `kubectl keelson` uses it on every system.
 
-#![doc(hidden)]
 #![forbid(unsafe_code)]
 
 mod bundle;

@@ -1,5 +1,5 @@
 //! The hosts and domains that an administrator has reserved: the ConfigMap `kube-system/reserved-hosts`, with one key for each
-//! namespace. The controller reads it, and publishes it to the gateways beside its state. Internal.
+//! namespace. The controller reads it, and publishes it to the gateways beside its state.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

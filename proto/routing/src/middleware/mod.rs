@@ -1,4 +1,4 @@
-//! What is done with a request between finding its rule and sending it on, beyond the rule's own settings. Internal.
+//! What is done with a request between finding its rule and sending it on, beyond the rule's own settings.
 //!
 //! Some of it comes from other objects than the rule's: client certificates hold for a whole host, and a canary is an Ingress of
 //! its own. So the plan puts it together, and it stands beside the rule in the table.

@@ -30,7 +30,6 @@ use k8s_openapi::api::core::v1::Service;
 use keelson_claims::reservations::Reservations;
 use keelson_client::ObjectKey;
 
-#[doc(hidden)]
 pub use self::forwards::{Forwarding, PortRouteReport, plan_forwards};
 use crate::addresses::Class;
 use crate::gateway::{Gateway, GatewayClass, Listener, Namespace, ReferenceGrant};
@@ -63,8 +62,7 @@ impl Objects {
             || self.gateway_classes.iter().any(|class| !class.is_ours)
     }
 
-    /// Returns the class of an Ingress. As in admission, another controller's default class goes before ours. Internal.
-    #[doc(hidden)]
+    /// Returns the class of an Ingress. As in admission, another controller's default class goes before ours.
     pub fn class_of(&self, ingress: &Ingress) -> Option<&Arc<IngressClass>> {
         let mut classes = self.ingress_classes.iter();
         match &ingress.class {
@@ -145,18 +143,8 @@ pub struct RouteReport {
 }
 
 /// A namespace in `owners` keeps its host for as long as it claims it. Any other host goes to the earliest claim.
-pub fn plan(objects: &Objects, owners: &Owners) -> Plan {
-    plan_with_reservations(objects, &[], owners, &Reservations::default())
-}
-
-/// What an administrator has reserved goes before all claims, and `classes` may have addresses of their own. Internal.
-#[doc(hidden)]
-pub fn plan_with_reservations(
-    objects: &Objects,
-    classes: &[Arc<Class>],
-    owners: &Owners,
-    reservations: &Reservations,
-) -> Plan {
+/// What an administrator has reserved goes before all claims, and `classes` may have addresses of their own.
+pub fn plan(objects: &Objects, classes: &[Arc<Class>], owners: &Owners, reservations: &Reservations) -> Plan {
     let (mut plan, mut claims) = (Plan::default(), Vec::new());
     let aliased = ingresses::add(objects, classes, &mut plan, &mut claims);
     gateways::add(objects, owners, &mut plan, &mut claims);

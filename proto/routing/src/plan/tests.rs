@@ -49,6 +49,11 @@ fn service(plan: &Plan, url: &str) -> String {
     entry.rule.backends[0].target.as_ref().map_or("!".to_owned(), |target| target.service.to_string())
 }
 
+/// Plans without classes of our own and without reservations.
+fn plan(objects: &Objects, owners: &Owners) -> Plan {
+    super::plan(objects, &[], owners, &Reservations::default())
+}
+
 #[test]
 fn hosts_and_paths_match_as_the_ingress_api_says() {
     let rules = [

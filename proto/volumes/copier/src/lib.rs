@@ -1,4 +1,4 @@
-//! The protocol between `keelson` and a *copier*. Internal: nothing here is promised to other programs.
+//! The protocol between `keelson` and a *copier*.
 //!
 //! A copier is the `nodeagent` binary, started for one [`Job`] on restic repositories. It has no access to the backups' directory or
 //! bucket: it sends a [`Request`] for each file, and `keelson` decides. So a node never holds S3 credentials or the passphrase, and
@@ -6,7 +6,6 @@
 //!
 //! `keelson` sends the job. The copier then sends [`Message`]s, and waits for a [`Response`] to each request.
 
-#![doc(hidden)]
 #![forbid(unsafe_code)]
 
 pub mod frame;

@@ -1,7 +1,5 @@
-//! The encrypted network between nodes: what the tunnel process and the other components agree on. Internal: nothing here is promised
-//! to other programs.
+//! The encrypted network between nodes: what the tunnel process and the other components agree on.
 
-#![doc(hidden)]
 #![forbid(unsafe_code)]
 
 mod announcement;

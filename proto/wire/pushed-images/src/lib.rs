@@ -1,5 +1,4 @@
-//! Images that are pushed to the cluster: what `keelson`, the API server and the agents agree on. Internal: nothing here is promised
-//! to other programs.
+//! Images that are pushed to the cluster: what `keelson`, the API server and the agents agree on.
 //!
 //! The [`Catalog`] in the store says which digest a name stands for, and which two nodes *hold* its blobs. Holders keep them in plain
 //! files, out of the reach of containerd and its garbage collection. Each [`Scope`] has its own files, so a namespace can build an
@@ -8,7 +7,6 @@
 //! The API server authorizes a push, passes its chunks on to one holder, and keeps the copies at two, at two [sites] if
 //! there are several. Agents fetch from the holders.
 
-#![doc(hidden)]
 #![forbid(unsafe_code)]
 
 pub mod catalog;

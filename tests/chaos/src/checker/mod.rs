@@ -144,7 +144,3 @@ pub fn check(evidence: &Evidence) -> Verdict {
     let next = Beginning { state: account.state.clone(), open: account.still_open, compacted: evidence.compacted };
     Verdict { violations, undecided: searched.undecided, next }
 }
-
-// Its name in earlier releases.
-#[doc(hidden)]
-pub use check as judge;

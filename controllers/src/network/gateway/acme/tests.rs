@@ -6,7 +6,7 @@ use k8s_openapi::ByteString;
 use keelson_claims::record::stamp;
 use keelson_claims::reservations::Reservations;
 use keelson_client::ObjectKey;
-use keelson_routing::plan::{Objects, Owners, Plan, plan_with_reservations};
+use keelson_routing::plan::{Objects, Owners, Plan};
 use keelson_routing::{ACME, CONTROLLER, SHARE_HOSTS};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -54,7 +54,7 @@ fn objects(ingresses: &[[&str; 4]]) -> Objects {
 
 fn plan(ingresses: &[[&str; 4]], reserved: &[(&str, &str)]) -> Plan {
     let reserved: BTreeMap<String, String> = reserved.iter().map(|(key, it)| ((*key).into(), (*it).into())).collect();
-    plan_with_reservations(
+    keelson_routing::plan::plan(
         &objects(ingresses),
         &[],
         &Owners::new(),
@@ -115,7 +115,7 @@ fn a_gateway_gets_the_wildcard_of_its_listener_unless_another_namespace_was_ther
         let class = json!({ "metadata": { "name": "ours" }, "spec": { "controllerName": CONTROLLER } });
         let objects =
             Objects { gateway_classes: vec![parsed(&class)], gateways: vec![parsed(&gateway)], ..objects(others) };
-        let plan = plan_with_reservations(&objects, &[], &Owners::new(), &Reservations::default());
+        let plan = keelson_routing::plan::plan(&objects, &[], &Owners::new(), &Reservations::default());
         requests::of(&plan, &settings(&RFC_2136))[&ObjectKey::new("a", "tls")].describe("ca")
     };
     assert_eq!([granted(&[]), granted(&[["b", "x.corp.test", "", ""]])], ["ca *.corp.test", "ca"]);

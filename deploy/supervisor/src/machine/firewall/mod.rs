@@ -3,7 +3,6 @@
 mod chains;
 mod commands;
 mod firewalld;
-#[doc(hidden)]
 pub mod host_ports;
 mod matching;
 mod openings;

@@ -83,7 +83,8 @@ pub fn forwarding(protocol: &str, port: u16, server: &Server) -> Arc<Backend> {
         &format!("{protocol}Route"),
         json!({ "parentRefs": [{ "name": "a" }], "rules": [{ "backendRefs": backends }] }),
     );
-    let forwards = plan_forwards(&objects, &[route], &mut plan(&objects, &Default::default())).forwards;
+    let forwards =
+        plan_forwards(&objects, &[route], &mut plan(&objects, &[], &Default::default(), &Default::default())).forwards;
     let mut routes = Routes { forwards, ..Routes::default() };
     routes.add_backends(&Routes::default());
     let backend = routes.backends[&ObjectKey::new("shop", "web")][0].1.clone();

@@ -65,7 +65,8 @@ async fn each_works_as_under_its_own_controller_or_has_an_event_that_says_why_no
     let (certificates, mut wrong) = (Certificates::new(), Vec::new());
     for application in &all {
         let objects = objects_of(application);
-        let (site, planned) = (Site::of("", &objects).await, plan(&objects, &Default::default()));
+        let (site, planned) =
+            (Site::of("", &objects).await, plan(&objects, &[], &Default::default(), &Default::default()));
         site.trust(Some(certificates.authority("ca")));
         let of_routes = planned.routes.iter().flat_map(|report| &report.parents).flat_map(|(_, problem)| problem);
         let problems = Vec::from_iter(

@@ -208,7 +208,8 @@ impl Site {
     pub async fn of(flags: &str, objects: &Objects) -> Site {
         let (server, backends, runtime) =
             (server(flags), Arc::<Backends>::default(), tokio::runtime::Handle::current());
-        let mut routes = Routes { table: plan(objects, &Default::default()).table, ..Routes::default() };
+        let mut routes =
+            Routes { table: plan(objects, &[], &Default::default(), &Default::default()).table, ..Routes::default() };
         let passed = routes.table.frontends.values().any(|frontend| frontend.passthrough("app.test").is_some());
         routes.add_backends(&Routes::default());
         for (BackendKey { target, .. }, backend) in routes.backends.values().flatten() {

@@ -23,7 +23,7 @@ async fn beside(port: u16, other: Value) -> Gateway {
     let mut own = ingress("shop", "shop.test", &["/".to_owned()], &Value::Null);
     own["spec"]["tls"].take();
     let objects = super::site::objects(&[other, own]);
-    let mut table = plan(&objects, &Default::default()).table;
+    let mut table = plan(&objects, &[], &Default::default(), &Default::default()).table;
     let frontend = table.frontends.remove(&Site { address: None, port }).expect("a port of Ingresses");
     table.frontends.insert(Site { address: None, port: 0 }, frontend);
     gateway.server.routes.store(Arc::new(Routes {

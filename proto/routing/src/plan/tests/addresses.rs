@@ -44,7 +44,7 @@ fn classes() -> [Arc<Class>; 2] {
 fn planned(ingresses: Vec<Arc<Ingress>>, services: Vec<Arc<Service>>) -> Plan {
     let mut objects = Objects { services, node_addresses: [NODE.into()].into(), ..with(ingresses) };
     objects.ingress_classes.extend(classes().map(|it| it.class.clone()));
-    plan_with_reservations(&objects, &classes(), &Owners::new(), &Reservations::default())
+    crate::plan::plan(&objects, &classes(), &Owners::new(), &Reservations::default())
 }
 
 fn both(mark: Option<&str>) -> Vec<Arc<Service>> {

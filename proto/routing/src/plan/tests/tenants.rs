@@ -68,7 +68,7 @@ impl Cluster {
             services: (1..).zip(["a", "b", "c"]).map(address).collect(),
             ..with(parsed(&self.stored, "Ingress"))
         };
-        self.plan = plan_with_reservations(&objects, &[], &self.plan.owners, &self.reservations);
+        self.plan = crate::plan::plan(&objects, &[], &self.plan.owners, &self.reservations);
         let port_routes = Transport::ALL.map(|it| parsed(&self.stored, it.route_kind())).concat();
         self.forwarding = plan_forwards(&objects, &port_routes, &mut self.plan);
         self
