@@ -41,9 +41,9 @@ impl Server {
             (Memory::new(options.scratch_dir.clone(), options.machine_memory), process.health.check("etcd"));
         let cache = Cache::start(&registry, &store, metrics.clone(), memory, check, || drop(filled), drop);
         let authorizer = Modes::configured(Default::default(), &registry, &cache);
-        let ground = Parts::load(options)?.assemble(options, registry, store, cache, authorizer, Default::default());
+        let shared = Parts::load(options)?.assemble(options, registry, store, cache, authorizer, Default::default());
         let limits = Limits::new(options.max_requests_inflight, options.max_mutating_requests_inflight);
-        let pipeline = Arc::new(Pipeline { ground, admission: admission::chain(), metrics, limits });
+        let pipeline = Arc::new(Pipeline { shared, admission: admission::chain(), metrics, limits });
         let _ = fill.await;
         let (made, making) = tokio::sync::oneshot::channel::<()>();
         let cluster = pipeline.cluster();

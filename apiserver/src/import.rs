@@ -63,7 +63,7 @@ pub(crate) async fn load(store: &Store) -> Result<(), BoxError> {
         drop(object);
         let reserving = free_bytes.acquire_many(value.len().min(CONCURRENT_BYTES) as u32);
         let _reserved = reserving.await.expect("the semaphore is never closed");
-        let write = Write { key, expected: 0, value: Some(value), guard: None, companions: Vec::new(), lease: 0 };
+        let write = Write { key, expected: 0, value: Some(value), guard: None, extra_operations: Vec::new(), lease: 0 };
         store.commit(&write).await.map(drop).map_err(|error| format!("cannot write {}: {error}", write.key))
     };
     Ok(stream::iter(convert(lines).pairs).map(create).buffer_unordered(CONCURRENT_WRITES).try_collect().await?)

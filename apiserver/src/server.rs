@@ -91,7 +91,7 @@ pub async fn run(options: Options, process: Process, listening: Box<dyn FnOnce(A
     }
     let authorizer = Modes::configured(authorization, &registry, &cache);
     let pipeline = Arc::new(Pipeline {
-        ground: pipeline_parts.assemble(
+        shared: pipeline_parts.assemble(
             &options,
             registry,
             store,

@@ -256,7 +256,7 @@ impl Housekeeper {
 }
 
 impl Actor for Housekeeper {
-    type Mail = ();
+    type Message = ();
 
     async fn handle(&mut self, (): ()) -> Result<(), BoxError> {
         self.checkpoint().await?;

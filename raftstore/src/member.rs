@@ -111,7 +111,7 @@ async fn start(options: Options, process: &Process) -> Result<Arc<Consensus>, Er
         })
         .await
     });
-    start_roles(process, &options, retention, &consensus, &leases);
+    start_actors(process, &options, retention, &consensus, &leases);
     let limits = Limits { max_txn_ops: options.max_txn_ops, max_request_bytes: options.max_request_bytes as usize };
     let requests = Arc::new(Requests::new(consensus.clone(), leases, limits));
     let client_addresses = open_client_listeners(&options, &requests, descriptors, &process.shutdown).await?;
@@ -159,7 +159,7 @@ async fn recover(consensus: &Consensus) -> Result<(), Error> {
     Ok(())
 }
 
-fn start_roles(
+fn start_actors(
     process: &Process,
     options: &Options,
     retention: Retention,
@@ -167,8 +167,9 @@ fn start_roles(
     leases: &Leases,
 ) {
     let expired_leases = leases.clone();
-    let expirer =
-        supervise(process, Spec::new("lease-keeper").mailbox_capacity(1), move || Expirer::new(expired_leases.clone()));
+    let expirer = supervise(process, Spec::new("lease-expirer").mailbox_capacity(1), move || {
+        Expirer::new(expired_leases.clone())
+    });
     let (housekeeper_consensus, checkpoint_entries) = (consensus.clone(), options.snapshot_count);
     let housekeeper = supervise(process, Spec::new("housekeeper").mailbox_capacity(1), move || {
         Housekeeper::new(housekeeper_consensus.clone(), retention, checkpoint_entries)

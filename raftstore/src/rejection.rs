@@ -104,7 +104,7 @@ impl From<Rejection> for Status {
     }
 }
 
-impl From<Rejection> for wire::Refusal {
+impl From<Rejection> for wire::Rejection {
     fn from(rejection: Rejection) -> Self {
         Self { code: rejection.code() as i32, message: rejection.to_string() }
     }

@@ -329,7 +329,7 @@ impl Scheduler {
 }
 
 impl Actor for Scheduler {
-    type Mail = Message;
+    type Message = Message;
 
     async fn started(&mut self) -> Result<(), BoxError> {
         self.load();

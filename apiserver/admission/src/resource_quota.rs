@@ -52,7 +52,7 @@ impl Plugin for ResourceQuota {
         true
     }
 
-    async fn company(&self, attributes: &Attributes<'_>) -> Result<Extras, StatusError> {
+    async fn extras(&self, attributes: &Attributes<'_>) -> Result<Extras, StatusError> {
         // Most namespaces have none, and most changes cost nothing.
         let is_concerned = |quota: &Arc<Entry>| !matches!(pay(attributes, quota), Ok(None));
         if !quotas(attributes).iter().any(is_concerned) || (attributes.dry_run && assumed::is_planning()) {
@@ -60,11 +60,11 @@ impl Plugin for ResourceQuota {
         }
         let turn = turn(attributes.namespace).lock().await;
         attributes.cluster.caught_up().await?;
-        let mut companions = Vec::new();
+        let mut extra_operations = Vec::new();
         for quota in quotas(attributes) {
-            companions.extend(pay(attributes, &quota)?);
+            extra_operations.extend(pay(attributes, &quota)?);
         }
-        Ok(Extras { companions, turns: vec![turn] })
+        Ok(Extras { extra_operations, turns: vec![turn] })
     }
 }
 

@@ -76,7 +76,7 @@ pub type Change<'a> = dyn FnMut(&mut Value) -> Result<(), StatusError> + Send + 
 /// The request pipeline, for those that it calls. [`Cluster`] says what each does.
 #[async_trait]
 pub trait Requests: Any + Send + Sync {
-    fn ground(&self) -> &Shared;
+    fn shared(&self) -> &Shared;
 
     async fn modify(
         &self,
@@ -99,11 +99,11 @@ pub struct Cluster(pub Arc<dyn Requests>);
 
 impl Cluster {
     pub fn registry(&self) -> &Registry {
-        &self.0.ground().registry
+        &self.0.shared().registry
     }
 
     pub fn settings(&self) -> &Settings {
-        &self.0.ground().settings
+        &self.0.shared().settings
     }
 
     /// The ranges of Services: one for each address family, the primary one first.
@@ -117,34 +117,34 @@ impl Cluster {
     }
 
     pub fn cache(&self) -> &Cache {
-        &self.0.ground().cache
+        &self.0.shared().cache
     }
 
     pub fn store(&self) -> &Store {
-        &self.0.ground().store
+        &self.0.shared().store
     }
 
     pub fn issuer(&self) -> Option<&Issuer> {
-        self.0.ground().issuer.as_ref()
+        self.0.shared().issuer.as_ref()
     }
 
     pub fn reach(&self) -> &Reach {
-        &self.0.ground().reach
+        &self.0.shared().reach
     }
 
     /// Cannot wait, so a request that reaches an authorization webhook is denied.
     pub fn authorize(&self, attributes: &Attributes<'_>) -> Decision {
-        self.0.ground().authorizer.authorize(attributes)
+        self.0.shared().authorizer.authorize(attributes)
     }
 
     /// Asks all authorizers, webhooks included.
     pub async fn evaluate(&self, user: &User, info: &RequestInfo<'_>) -> Outcome {
-        authorization::evaluate(self.0.ground().authorizer.as_ref(), user, info).await
+        authorization::evaluate(self.0.shared().authorizer.as_ref(), user, info).await
     }
 
     /// None: a webhook would have to be asked.
     pub fn evaluate_locally(&self, user: &User, info: &RequestInfo<'_>) -> Option<Outcome> {
-        match self.0.ground().authorizer.as_modes() {
+        match self.0.shared().authorizer.as_modes() {
             Some(modes) => modes.evaluate_locally(user, info),
             None => Some(self.authorize(&info.attributes(user)).into()),
         }
@@ -152,7 +152,7 @@ impl Cluster {
 
     /// What the user may pass on to others in a role or a binding.
     pub fn grantable(&self, user: &User, namespace: &str) -> Rights {
-        match self.0.ground().authorizer.as_modes() {
+        match self.0.shared().authorizer.as_modes() {
             Some(modes) => modes.grantable(user, namespace),
             None => self.rights(user, namespace),
         }
@@ -160,18 +160,18 @@ impl Cluster {
 
     /// What the user may do in the namespace, or with the empty one at the scope of the cluster.
     pub fn rights(&self, user: &User, namespace: &str) -> Rights {
-        self.0.ground().authorizer.rights(user, namespace)
+        self.0.shared().authorizer.rights(user, namespace)
     }
 
     /// Whose token it is, and for which of the audiences.
     pub async fn user_of_token(&self, token: &str, audiences: &[String]) -> Option<(Arc<User>, Vec<String>)> {
         let what_is_there = (self.registry(), self.cache(), self.store());
-        self.0.ground().authenticator.review(token, audiences, &self.settings().api_audiences, what_is_there).await
+        self.0.shared().authenticator.review(token, audiences, &self.settings().api_audiences, what_is_there).await
     }
 
     /// Waits until what the cached definitions define is served, but not for long.
     pub async fn kinds_settled(&self) {
-        self.0.ground().kinds_settled().await;
+        self.0.shared().kinds_settled().await;
     }
 
     /// The cached object, which may be some milliseconds old. Never blocks.

@@ -64,7 +64,7 @@ pub async fn request(history: &History, caller: &Caller, parameters: &Parameters
         }
         all.push(Request { key: key.clone(), revision, time });
         let value = Some(serde_json::to_vec(&all).map_err(StatusError::internal)?.into());
-        let write = Write { key: KEY.to_owned(), expected, value, guard: None, companions: Vec::new(), lease: 0 };
+        let write = Write { key: KEY.to_owned(), expected, value, guard: None, extra_operations: Vec::new(), lease: 0 };
         if let Outcome::Committed { revision: written, .. } = store.commit(&write).await? {
             tracing::info!(key, user = caller.user.name, "forgetting earlier values in the history");
             let late =

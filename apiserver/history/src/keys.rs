@@ -40,7 +40,8 @@ pub(super) async fn agree(store: &Store, known: &Keys) -> Result<Keys, Error> {
         meta::set_annotation(&mut secret, WRITES, &(pair.version + 1).to_string());
         secret["data"] = json!({ "keys": BASE64_STANDARD.encode(keys.to_bytes()) });
         let (value, expected) = (Some(secret.to_string().into()), pair.mod_revision);
-        let write = Write { key: SECRET.to_owned(), expected, value, guard: None, companions: Vec::new(), lease: 0 };
+        let write =
+            Write { key: SECRET.to_owned(), expected, value, guard: None, extra_operations: Vec::new(), lease: 0 };
         if let Outcome::Committed { .. } = store.commit(&write).await? {
             return Ok(keys);
         }

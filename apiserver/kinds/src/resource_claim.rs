@@ -73,7 +73,7 @@ impl Strategy for ClaimStrategy {
         Errors::of(|errors| validate_spec(context, claim.sub("spec"), &Path::root("spec"), errors))
     }
 
-    fn judge_update(&self, _context: &Context<'_>, claim: &Value, old: &Value) -> Vec<FieldError> {
+    fn validate_whole_update(&self, _context: &Context<'_>, claim: &Value, old: &Value) -> Vec<FieldError> {
         same_spec(claim, old)
     }
 

@@ -23,7 +23,7 @@ impl Strategy for TemplateStrategy {
         errors.into_vec()
     }
 
-    fn judge_update(&self, _context: &Context<'_>, template: &Value, old: &Value) -> Vec<FieldError> {
+    fn validate_whole_update(&self, _context: &Context<'_>, template: &Value, old: &Value) -> Vec<FieldError> {
         same_spec(template, old)
     }
 }

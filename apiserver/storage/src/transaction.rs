@@ -43,7 +43,7 @@ pub struct Write {
     /// The writer's leader-election Lease, which must be unchanged. This fences off a deposed leader.
     pub guard: Option<Condition>,
     /// Operations on other keys that commit together with this write.
-    pub companions: Vec<ExtraOperation>,
+    pub extra_operations: Vec<ExtraOperation>,
     /// The ID of the store lease with which the value expires, or 0 if it does not expire.
     pub lease: i64,
 }
@@ -77,7 +77,7 @@ impl Write {
             compare.push(at_revision(key.clone(), guard.revision));
             failure.push(read(key));
         }
-        for extra in &self.companions {
+        for extra in &self.extra_operations {
             match extra {
                 ExtraOperation::Create { key, value } => {
                     let key = Bytes::copy_from_slice(key.as_bytes());
@@ -135,7 +135,7 @@ impl Write {
             None => false,
         };
         let mut companion_failed = false;
-        for extra in &self.companions {
+        for extra in &self.extra_operations {
             companion_failed |= match extra {
                 ExtraOperation::Create { .. } => differs(next()?, 0),
                 ExtraOperation::Update { revision, .. } | ExtraOperation::Unchanged { revision, .. } => {
@@ -202,7 +202,14 @@ mod tests {
 
     fn write(value: Option<&'static str>) -> Write {
         let value = value.map(Bytes::from);
-        Write { key: "/registry/pods/a/b".into(), expected: 7, value, guard: None, companions: Vec::new(), lease: 0 }
+        Write {
+            key: "/registry/pods/a/b".into(),
+            expected: 7,
+            value,
+            guard: None,
+            extra_operations: Vec::new(),
+            lease: 0,
+        }
     }
 
     fn refused(found: &[Option<(&'static str, i64)>]) -> TxnResponse {
@@ -257,11 +264,11 @@ mod tests {
     fn a_rejection_names_the_condition_that_failed() {
         let mut guarded = write(Some("new"));
         guarded.guard = Some(Condition { key: "/registry/leases/x".into(), revision: 5 });
-        guarded.companions = vec![
+        guarded.extra_operations = vec![
             ExtraOperation::Delete { key: "gone".into() },
             ExtraOperation::Create { key: "ip".into(), value: "{}".into() },
         ];
-        guarded.companions.push(ExtraOperation::Update { key: "quota".into(), revision: 4, value: "{}".into() });
+        guarded.extra_operations.push(ExtraOperation::Update { key: "quota".into(), revision: 4, value: "{}".into() });
         let request = guarded.to_request();
         assert_eq!((request.compare.len(), request.success.len(), request.failure.len()), (4, 4, 4));
         for (guard, ip, quota, expected) in [

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use futures::future::BoxFuture;
 use keelson_client::informer::OwnWrites;
 use keelson_client::workqueue::{Key, Work, WorkQueue};
-use keelson_process::supervision::{Escalation, Role, Spec, supervise};
+use keelson_process::supervision::{Actor, Escalation, Spec, supervise};
 use keelson_process::{BoxError, Process, Shutdown};
 use tokio::sync::{OwnedSemaphorePermit, RwLock, Semaphore};
 
@@ -129,8 +129,8 @@ struct Worker<K> {
     frame: Frame,
 }
 
-impl<K: Key + Display> Role for Worker<K> {
-    type Mail = Task<K>;
+impl<K: Key + Display> Actor for Worker<K> {
+    type Message = Task<K>;
 
     async fn handle(&mut self, mut task: Task<K>) -> Result<(), BoxError> {
         let Frame { name, shutdown, writes, at_work, metrics, .. } = &self.frame;

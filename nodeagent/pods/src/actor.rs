@@ -20,7 +20,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use keelson_process::BoxError;
-use keelson_process::supervision::Role;
+use keelson_process::supervision::Actor;
 use nodeagent_resources::events::{PodEvents, Reason};
 use nodeagent_resources::volumes::claimed;
 use nodeagent_resources::{spec, volumes};
@@ -60,7 +60,7 @@ pub struct Factory {
     /// The reason why the pod's resize is pending, if it is.
     pub pending: Pending,
     /// The reason why admission rejected the pod, if it did.
-    pub refusal: Option<PodVerdict>,
+    pub rejection: Option<PodVerdict>,
     /// The rejection is not reported to the API server before this time, which slows a controller that re-creates the pod.
     pub silent_until: Option<Timestamp>,
     /// Receives the pod's UID once the pod is cleaned up and gone from the API.
@@ -144,14 +144,14 @@ struct Task {
     _handle: AbortOnDropHandle<()>,
 }
 
-impl Role for PodActor {
-    type Mail = Message;
+impl Actor for PodActor {
+    type Message = Message;
 
     async fn started(&mut self) -> Result<(), BoxError> {
         if self.known {
             self.recover().await?;
         }
-        if let Some(rejection) = &self.factory.refusal {
+        if let Some(rejection) = &self.factory.rejection {
             self.memory.durable.verdict = Some(rejection.clone());
         }
         self.memory.durable.start_time.get_or_insert_with(|| {

@@ -420,7 +420,7 @@ impl Dispatcher {
             turns: Turns::default(),
             gone,
             pending: pending.clone(),
-            refusal: rejection,
+            rejection,
             finished: self.finished.clone(),
         };
         let terms = Spec::new(format!("pod {}/{}", spec::namespace(&pod), spec::name(&pod)))

@@ -6,7 +6,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use keelson_nftables::barriers::{self, Door, Passage};
+use keelson_nftables::barriers::{self, Opening, Passage};
 use keelson_nftables::{IpVersion, dump};
 use keelson_process::BoxError;
 
@@ -53,7 +53,7 @@ fn openings(context: &Context) -> Vec<Passage> {
         .flat_map(|address| api_ports(context, *address).into_iter().map(|port| (*address, TCP, port)));
     let opening = |(address, protocol, port)| {
         let from = context.options.pods_of(IpVersion::of(address))?;
-        Some(Passage::Door(Door { from, address, protocol, port }))
+        Some(Passage::Opening(Opening { from, address, protocol, port }))
     };
     names.chain(api).filter_map(opening).collect()
 }

@@ -16,7 +16,7 @@ pub enum Error {
     #[error("the container runtime cannot be used: {0}")]
     Runtime(#[from] runtime::Error),
     #[error("cannot start the agent's listener: {0}")]
-    Door(#[from] server::Error),
+    Server(#[from] server::Error),
     #[error("{part} failed: {source}")]
     Part { part: &'static str, source: BoxError },
 }

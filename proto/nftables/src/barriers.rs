@@ -25,12 +25,12 @@ const CLUSTERS: &str = "keelson";
 pub enum Passage {
     /// What is forwarded from a network and to it.
     Network(IpNet),
-    Door(Door),
+    Opening(Opening),
 }
 
 /// From a network to one port of this machine, and to no other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Door {
+pub struct Opening {
     pub from: IpNet,
     pub address: IpAddr,
     /// `libc::IPPROTO_TCP as u8` and the like.
@@ -38,9 +38,9 @@ pub struct Door {
     pub port: u16,
 }
 
-impl fmt::Display for Door {
+impl fmt::Display for Opening {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Door { from, address, protocol, port } = self;
+        let Opening { from, address, protocol, port } = self;
         write!(formatter, "from {from} to {address} protocol {protocol} port {port}")
     }
 }
@@ -103,7 +103,7 @@ pub fn let_through(name: &str, passages: &[Passage]) -> Result<(), Error> {
 /// What a passage needs in one chain, each rule with its comment. iptables has to understand them in its own tables: these are
 /// what it writes itself.
 fn rules(gate: &Gate, passage: &Passage) -> Vec<(String, Rule)> {
-    let (Passage::Network(network) | Passage::Door(Door { from: network, .. })) = *passage;
+    let (Passage::Network(network) | Passage::Opening(Opening { from: network, .. })) = *passage;
     let version = IpVersion::of(network.addr());
     let (source, destination) = (version.source(), version.destination());
     let begun = match gate.table.family {
@@ -117,7 +117,7 @@ fn rules(gate: &Gate, passage: &Passage) -> Vec<(String, Rule)> {
             (format!("from {network}"), within(source).verdict(Verdict::Accept)),
             (format!("to {network}"), within(destination).verdict(Verdict::Accept)),
         ],
-        Passage::Door(opening) if gate.hook == Hook::Input as u64 => {
+        Passage::Opening(opening) if gate.hook == Hook::Input as u64 => {
             let rule = within(source).is(destination, opening.address).is(meta::L4PROTO, opening.protocol);
             vec![(opening.to_string(), rule.is(th::DPORT, opening.port).verdict(Verdict::Accept))]
         }

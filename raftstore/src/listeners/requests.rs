@@ -192,7 +192,7 @@ impl Requests {
         }
         let outcome = self.consensus.propose(wire::Command { change: Some(change) }).await?;
         match outcome.result {
-            Some(Outcome::Refusal(rejection)) => Err(Status::new(Code::from_i32(rejection.code), rejection.message)),
+            Some(Outcome::Rejection(rejection)) => Err(Status::new(Code::from_i32(rejection.code), rejection.message)),
             Some(outcome) => Ok(outcome),
             None => Err(unexpected()),
         }

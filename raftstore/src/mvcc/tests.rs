@@ -39,7 +39,7 @@ impl Fixture {
 
     fn rejection(&mut self, change: Change) -> String {
         match self.apply(change) {
-            Outcome::Refusal(rejection) => rejection.message,
+            Outcome::Rejection(rejection) => rejection.message,
             other => panic!("not refused: {other:?}"),
         }
     }

@@ -174,11 +174,11 @@ impl Writer {
             Some(Command::Alarm(alarm)) => Ok(self.alarm(alarm)),
             Some(Command::Member(member)) => Ok(self.member(member)),
             // A command of a later version: what it means is unknown here, and guessing would part the members.
-            None => Ok(Outcome::Refusal(Rejection::Corrupt.into())),
+            None => Ok(Outcome::Rejection(Rejection::Corrupt.into())),
         };
         let result = match result {
             Ok(result) => result,
-            Err(Error::Refused(rejection)) => Outcome::Refusal(rejection.into()),
+            Err(Error::Refused(rejection)) => Outcome::Rejection(rejection.into()),
             Err(Error::Disk(error)) => return Err(error),
         };
         Ok(wire::Outcome { result: Some(result) })

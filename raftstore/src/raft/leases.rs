@@ -197,7 +197,7 @@ impl Expirer {
 }
 
 impl Actor for Expirer {
-    type Mail = ();
+    type Message = ();
 
     async fn handle(&mut self, (): ()) -> Result<(), BoxError> {
         let consensus = &self.leases.consensus;

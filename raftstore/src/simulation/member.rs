@@ -227,11 +227,11 @@ async fn begin(
     Ok(())
 }
 
-/// A role of a member, at its pace.
-async fn play(mut role: impl Actor<Mail = ()>) {
+/// A actor of a member, at its pace.
+async fn play(mut actor: impl Actor<Message = ()>) {
     loop {
         tokio::time::sleep(TURN).await;
         // What fails here fails the member, and that is looked for.
-        let _ = role.handle(()).await;
+        let _ = actor.handle(()).await;
     }
 }

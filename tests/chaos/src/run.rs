@@ -212,7 +212,7 @@ impl Run {
                 start: is_auditor.then_some(base + 1),
                 goal: wanted.clone(),
                 reached: if is_auditor { audited.clone() } else { Arc::default() },
-                patience: WATCHERS,
+                timeout: WATCHERS,
             };
             watchers.push(tokio::spawn(watcher.run()));
         }

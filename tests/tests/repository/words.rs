@@ -19,23 +19,6 @@ const PRIVATE: [(&str, &str); 13] = [
     ("wish", "preference or request"),
 ];
 
-/// Fields, variants, trait methods and texts that were released with such a word, and where they are used.
-const RELEASED: [(&str, &str); 13] = [
-    ("Door", "deploy/supervisor/src/machine/firewall"),
-    ("Door", "nodeagent/proxy/src/firewall.rs"),
-    ("Door", "nodeagent/src/run/error.rs"),
-    ("Door", "proto/nftables"),
-    ("Refusal", "raftstore/src"),
-    ("dns_refusals", "nodeagent/proxy"),
-    ("doors", "apiserver/src/log_filter.rs"),
-    ("judge_update", "apiserver"),
-    ("keeper", "raftstore/src/member.rs"),
-    ("patience", "apiserver/handlers/src/aggregation"),
-    ("patience", "apiserver/listeners/src/grpc/relay.rs"),
-    ("patience", "tests/chaos"),
-    ("refusal", "nodeagent/pods/src"),
-];
-
 /// In lower case: `open_port` and `OpenPort` both have `open` and `port`.
 fn words(name: &str) -> Vec<String> {
     let mut words = vec![String::new()];
@@ -62,20 +45,16 @@ fn better(name: &str) -> Option<&'static str> {
 #[test]
 fn the_sources_have_no_private_words() {
     let mut found = Vec::new();
-    let is_checked = |file: &&String| file.ends_with(".rs") && !file.ends_with("/released.rs") && *file != file!();
+    let is_checked = |file: &&String| file.ends_with(".rs") && *file != file!();
     for file in tracked_files().iter().filter(is_checked) {
         let text = std::fs::read_to_string(top().join(file)).expect("a source is UTF-8");
-        // Its path counts as line 0. A re-export keeps a released name.
+        // Its path counts as line 0.
         let lines = [file.as_str()].into_iter().chain(text.lines()).enumerate();
-        for (number, line) in
-            lines.filter(|(_, line)| !(line.trim_start().starts_with("pub use ") && line.contains(" as ")))
-        {
+        for (number, line) in lines {
             // Most lines have none, and this is quicker than taking them apart.
             let lower = line.to_lowercase();
             if PRIVATE.iter().any(|(stem, _)| lower.contains(stem)) {
                 let names = line.split(|sign: char| !sign.is_alphanumeric() && sign != '_');
-                let names =
-                    names.filter(|name| !RELEASED.iter().any(|(own, within)| own == name && file.starts_with(within)));
                 found.extend(
                     names.filter_map(|name| Some(format!("{file}:{number}: for {name}, write {}", better(name)?))),
                 );

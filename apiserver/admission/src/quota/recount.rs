@@ -188,7 +188,7 @@ async fn count(
             expected: quota.revision(),
             value: Some(encode(&recounted)),
             guard: None,
-            companions: Vec::new(),
+            extra_operations: Vec::new(),
             lease: 0,
         };
         is_done &= matches!(cluster.store().commit(&write).await?, Outcome::Committed { .. });

@@ -175,7 +175,7 @@ impl<'a> Attributes<'a> {
 /// What is stored together with an object, or not at all.
 #[derive(Default)]
 pub struct Extras {
-    pub companions: Vec<ExtraOperation>,
+    pub extra_operations: Vec<ExtraOperation>,
     /// Held until the object is stored.
     pub turns: Vec<MutexGuard<'static, ()>>,
 }
@@ -202,13 +202,13 @@ pub trait Plugin: Send + Sync + 'static {
         Ok(())
     }
 
-    /// [`company`](Plugin::company) is to be asked.
+    /// [`extras`](Plugin::extras) is to be asked.
     fn has_company(&self) -> bool {
         false
     }
 
     /// Called when everybody has agreed, just before the object is stored; and again if others were faster.
-    async fn company(&self, _attributes: &Attributes<'_>) -> Result<Extras, StatusError> {
+    async fn extras(&self, _attributes: &Attributes<'_>) -> Result<Extras, StatusError> {
         Ok(Extras::default())
     }
 }
@@ -251,13 +251,13 @@ impl Chain {
     }
 
     /// Everybody takes turns in chain order, so nobody waits for who waits for him.
-    pub async fn company(&self, attributes: &Attributes<'_>) -> Result<Extras, StatusError> {
+    pub async fn extras(&self, attributes: &Attributes<'_>) -> Result<Extras, StatusError> {
         let mut all = Extras::default();
         for plugin in self.plugins.iter().filter(|plugin| plugin.has_company()) {
             if is_concerned(plugin.as_ref(), attributes) {
-                let company = plugin.company(attributes).await?;
-                all.companions.extend(company.companions);
-                all.turns.extend(company.turns);
+                let extras = plugin.extras(attributes).await?;
+                all.extra_operations.extend(extras.extra_operations);
+                all.turns.extend(extras.turns);
             }
         }
         Ok(all)

@@ -131,7 +131,7 @@ impl Pipeline {
             let mut operations = self.allocate(context, &mut object, None).await?;
             let name = meta::name(&object).to_owned();
             let extras = self.admission_extras(request, Subject::created(&name, &mut object), context).await?;
-            operations.extend(extras.companions);
+            operations.extend(extras.extra_operations);
             if request.options.dry_run {
                 if self.current(&request.user, kind, &request.namespace, &name).await?.is_some() {
                     return Err(StatusError::already_exists(&resource, &name));
@@ -180,12 +180,12 @@ impl Pipeline {
             return Ok(Vec::new());
         }
         let original = object.clone();
-        match context.kind.strategy.companions(context, object, old) {
+        match context.kind.strategy.extra_operations(context, object, old) {
             Ok(operations) => Ok(operations),
             Err(_) => {
                 self.cache.caught_up(&self.store).await?;
                 *object = original;
-                context.kind.strategy.companions(context, object, old)
+                context.kind.strategy.extra_operations(context, object, old)
             }
         }
     }
@@ -246,9 +246,7 @@ impl Pipeline {
         context: &Context<'_>,
     ) -> Result<Extras, StatusError> {
         let ignored_warnings = Warnings::default();
-        self.admission
-            .company(&Attributes::new(request, subject, context.cluster, &ignored_warnings, context.now))
-            .await
+        self.admission.extras(&Attributes::new(request, subject, context.cluster, &ignored_warnings, context.now)).await
     }
 }
 

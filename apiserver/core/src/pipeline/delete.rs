@@ -164,16 +164,16 @@ impl Pipeline {
                     Written::ExtraOperation => continue,
                 }
             }
-            let (value, companions) = match &planned {
+            let (value, extra_operations) = match &planned {
                 Plan::Leave if current.exact => return Ok(Reply::bytes(200, current.json)),
                 Plan::Leave => {
                     current = self.exact(&request.user, kind, namespace, name).await?.ok_or_else(missing)?;
                     continue;
                 }
                 Plan::Mark(object) => (Some(object), Vec::new()),
-                Plan::Remove => (None, kind.strategy.companions_of_delete(&current.value)),
+                Plan::Remove => (None, kind.strategy.extra_operations_of_delete(&current.value)),
             };
-            match self.commit(request, kind, (namespace, name), Some(&current), value, companions).await? {
+            match self.commit(request, kind, (namespace, name), Some(&current), value, extra_operations).await? {
                 Written::Done { json } if value.is_some() => {
                     return Ok(Reply::bytes(200, json));
                 }

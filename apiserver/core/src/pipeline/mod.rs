@@ -59,7 +59,7 @@ pub use crate::{
 };
 
 pub struct Pipeline {
-    pub ground: Shared,
+    pub shared: Shared,
     pub admission: Chain,
     pub limits: Limits,
     pub metrics: Metrics,
@@ -70,7 +70,7 @@ impl Deref for Pipeline {
     type Target = Shared;
 
     fn deref(&self) -> &Shared {
-        &self.ground
+        &self.shared
     }
 }
 

@@ -65,11 +65,11 @@ impl Pipeline {
             if request.options.dry_run {
                 return Ok(with_old_version(&object, current.revision));
             }
-            let (stored, companions) = match is_released(kind, &object, &current.value) {
-                true => (None, kind.strategy.companions_of_delete(&current.value)),
+            let (stored, extra_operations) = match is_released(kind, &object, &current.value) {
+                true => (None, kind.strategy.extra_operations_of_delete(&current.value)),
                 false => (Some(&object), Vec::new()),
             };
-            match self.commit(request, kind, (namespace, name), Some(&current), stored, companions).await? {
+            match self.commit(request, kind, (namespace, name), Some(&current), stored, extra_operations).await? {
                 Written::Done { json } if json.is_empty() => return Ok(with_old_version(&object, current.revision)),
                 Written::Done { json } => return Ok(json),
                 Written::Changed(Some(newer)) => current = newer,

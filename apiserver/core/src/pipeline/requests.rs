@@ -29,8 +29,8 @@ impl Cluster {
 
 #[async_trait]
 impl Requests for Pipeline {
-    fn ground(&self) -> &Shared {
-        &self.ground
+    fn shared(&self) -> &Shared {
+        &self.shared
     }
 
     async fn modify(

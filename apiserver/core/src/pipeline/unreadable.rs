@@ -51,7 +51,7 @@ impl Pipeline {
                 expected: stored.mod_revision,
                 value: None,
                 guard: None,
-                companions: Vec::new(),
+                extra_operations: Vec::new(),
                 lease: 0,
             };
             let author = self.cache.tap().is_open().then(|| author::of(request, kind, None, None)).flatten();

@@ -132,7 +132,7 @@ impl Pipeline {
             }
             let context = self.context(request, &cluster, &now);
             let subject = Subject::updated(name, &mut object, &current.value);
-            let company = match self.admission_extras(request, subject, &context).await {
+            let extras = match self.admission_extras(request, subject, &context).await {
                 Err(error) if !current.exact => {
                     let newest = self.exact(&request.user, kind, namespace, name).await?.ok_or_else(missing)?;
                     if newest.revision == current.revision {
@@ -141,12 +141,12 @@ impl Pipeline {
                     current = newest;
                     continue;
                 }
-                company => company?,
+                extras => extras?,
             };
             if request.options.dry_run {
                 return Ok((with_old_version(&object, current.revision), warnings));
             }
-            match self.store_changed(request, &context, style, &current, &mut object, company.companions).await? {
+            match self.store_changed(request, &context, style, &current, &mut object, extras.extra_operations).await? {
                 Written::Done { json } if json.is_empty() => {
                     // The last finalizer went, and the object with it.
                     return Ok((with_old_version(&object, current.revision), warnings));
@@ -251,19 +251,19 @@ impl Pipeline {
         style: Style<'_>,
         current: &Current,
         object: &mut Value,
-        mut companions: Vec<ExtraOperation>,
+        mut extra_operations: Vec<ExtraOperation>,
     ) -> Result<Written, StatusError> {
         let kind = &request.kind;
         let key = (request.namespace.as_str(), request.name.as_str());
         if is_released(kind, object, &current.value) {
-            companions.extend(kind.strategy.companions_of_delete(&current.value));
-            return self.commit(request, kind, key, Some(current), None, companions).await;
+            extra_operations.extend(kind.strategy.extra_operations_of_delete(&current.value));
+            return self.commit(request, kind, key, Some(current), None, extra_operations).await;
         }
         if matches!(style, Style::Main | Style::Scale(_)) {
-            companions.extend(self.allocate(context, object, Some(&current.value)).await?);
+            extra_operations.extend(self.allocate(context, object, Some(&current.value)).await?);
         }
         keelson_claims::record::stamp(object, Some(&current.value), time::now());
-        self.commit(request, kind, key, Some(current), Some(object), companions).await
+        self.commit(request, kind, key, Some(current), Some(object), extra_operations).await
     }
 }
 

@@ -27,7 +27,7 @@ pub(super) fn of_new(context: &Context<'_>, object: &Value) -> Result<(), Status
 
 pub(super) fn of_update(context: &Context<'_>, object: &Value, old: &Value) -> Result<(), StatusError> {
     let mut errors = metadata(context, object, old);
-    errors.extend(context.kind.strategy.judge_update(context, object, old));
+    errors.extend(context.kind.strategy.validate_whole_update(context, object, old));
     refuse(context, object, errors)
 }
 

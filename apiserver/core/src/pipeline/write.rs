@@ -93,7 +93,7 @@ impl Pipeline {
         (namespace, name): (&str, &str),
         before: Option<&Current>,
         value: Option<&Value>,
-        companions: Vec<ExtraOperation>,
+        extra_operations: Vec<ExtraOperation>,
     ) -> Result<Written, StatusError> {
         before.map_or(Ok(()), |before| before.require_whole(request))?;
         let expected = before.map_or(0, |before| before.revision);
@@ -113,7 +113,7 @@ impl Pipeline {
         let texts = shown.as_ref().zip(stored.as_ref());
         let relative_key = || kind.relative_key(namespace, name);
         let handover = value.zip(texts).map(|(value, texts)| self.cache.hand_over(kind, relative_key(), value, texts));
-        let mut write = Write { key, expected, value: stored, guard, companions, lease };
+        let mut write = Write { key, expected, value: stored, guard, extra_operations, lease };
         let author = self.cache.tap().is_open().then(|| author::of(request, kind, old, value)).flatten();
         let is_renewal = author.is_none()
             && old
@@ -133,7 +133,7 @@ impl Pipeline {
             match self.transact(request, &write, author.as_ref(), class).await? {
                 Outcome::Committed { revision, is_certain } => {
                     handover.into_iter().for_each(cache::Handover::committed);
-                    if is_certain && write.companions.is_empty() {
+                    if is_certain && write.extra_operations.is_empty() {
                         own_write.committed(kind, namespace, name, write.value.as_ref(), revision);
                     }
                     let json = match &shown {

@@ -85,7 +85,7 @@ pub trait Strategy: Send + Sync + 'static {
     }
 
     /// The whole validation of an update. Custom kinds have rules that look at both states at once.
-    fn judge_update(&self, context: &Context<'_>, object: &Value, old: &Value) -> Vec<FieldError> {
+    fn validate_whole_update(&self, context: &Context<'_>, object: &Value, old: &Value) -> Vec<FieldError> {
         let mut errors = self.validate(context, object);
         if !errors.is_empty() {
             // An earlier release may have stored what today's rules refuse, and it must still be able to lose its finalizers.
@@ -149,7 +149,7 @@ pub trait Strategy: Send + Sync + 'static {
     /// Further changes when the object is marked as deleting (a Namespace's phase becomes Terminating).
     fn on_mark_deleting(&self, _object: &mut Value) {}
 
-    /// The kind has extra operations. `companions` may change the object, so each attempt begins with what was validated.
+    /// The kind has extra operations. `extra_operations` may change the object, so each attempt begins with what was validated.
     fn allocates(&self) -> bool {
         false
     }
@@ -157,7 +157,7 @@ pub trait Strategy: Send + Sync + 'static {
     /// Writes and conditions that go into the same store transaction as the create or update (a Service's claim on
     /// its cluster IP). Returning `Err` refuses the request. Called again when an extra operation's condition failed, at
     /// most a few times, so an allocator may choose anew; it may change the object.
-    fn companions(
+    fn extra_operations(
         &self,
         _context: &Context<'_>,
         _object: &mut Value,
@@ -167,7 +167,7 @@ pub trait Strategy: Send + Sync + 'static {
     }
 
     /// The same for the transaction that removes the object.
-    fn companions_of_delete(&self, _object: &Value) -> Vec<ExtraOperation> {
+    fn extra_operations_of_delete(&self, _object: &Value) -> Vec<ExtraOperation> {
         Vec::new()
     }
 }

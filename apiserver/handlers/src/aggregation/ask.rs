@@ -24,7 +24,7 @@ pub struct Question {
     pub method: Method,
     pub body: Body,
     /// For the head of the response, and again for its body.
-    pub patience: Duration,
+    pub timeout: Duration,
     /// Only path and query count.
     url: Url,
 }
@@ -35,7 +35,7 @@ impl Question {
         let mut url = Url::parse("https://extension.invalid").expect("a URL");
         url.path_segments_mut().expect("it has a host").extend(path.split('/').filter(|segment| !segment.is_empty()));
         let user = Arc::new(User::new("system:kube-aggregator", &[User::MASTERS]));
-        Question { user, method: Method::GET, body: Body::default(), patience: Duration::from_secs(5), url }
+        Question { user, method: Method::GET, body: Body::default(), timeout: Duration::from_secs(5), url }
     }
 
     /// With one more parameter, unless that is empty.
@@ -67,7 +67,7 @@ impl Question {
         }
         let request = request.body(reach::body(self.body.bytes.clone())).map_err(|error| error.to_string())?;
         let client = remote.client(cluster)?;
-        let response = tokio::time::timeout(self.patience, client.send(request)).await;
+        let response = tokio::time::timeout(self.timeout, client.send(request)).await;
         response.map_err(|_| "context deadline exceeded")?.map_err(|error| reach::in_words(&error))
     }
 
@@ -101,7 +101,7 @@ impl Question {
     async fn whole(&self, response: Response<Incoming>) -> Result<(u16, Bytes), StatusError> {
         let code = response.status().as_u16();
         let body =
-            tokio::time::timeout(self.patience, Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect()).await;
+            tokio::time::timeout(self.timeout, Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect()).await;
         Ok((code, body.map_err(unreached)?.map_err(unreached)?.to_bytes()))
     }
 }

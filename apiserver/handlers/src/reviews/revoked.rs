@@ -22,7 +22,7 @@ impl Exchange for UnlessRevoked {
     async fn exchange(&self, cluster: &Cluster, request: &Request, review: Value) -> Result<Reply, StatusError> {
         let spec = review.sub("spec");
         let is_of_certificate = request.user.node().is_some() && spec.text("uid").is_empty() && !spec.present("extra");
-        if is_of_certificate && cluster.0.ground().authenticator.revocations.lists(spec.text("user")) {
+        if is_of_certificate && cluster.0.shared().authenticator.revocations.lists(spec.text("user")) {
             let reason = "a client certificate of this user has been revoked";
             return Ok(respond(review, json!({ "allowed": false, "denied": true, "reason": reason })));
         }

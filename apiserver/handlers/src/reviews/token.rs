@@ -27,8 +27,8 @@ impl Exchange for ReviewToken {
             [] => cluster.settings().api_audiences.clone(),
             _ => spec.strings("audiences").map(str::to_owned).collect(),
         };
-        let ground = cluster.0.ground();
-        let status = match ground.authenticator.review_token(token, &wanted, Sources::of(ground)).await {
+        let shared = cluster.0.shared();
+        let status = match shared.authenticator.review_token(token, &wanted, Sources::of(shared)).await {
             Ok((user, audiences)) => {
                 json!({ "authenticated": true, "user": information(&user), "audiences": audiences })
             }

@@ -112,7 +112,7 @@ impl Strategy for DefinitionStrategy {
         errors.into_vec()
     }
 
-    fn judge_update(&self, _context: &Context<'_>, definition: &Value, old: &Value) -> Vec<FieldError> {
+    fn validate_whole_update(&self, _context: &Context<'_>, definition: &Value, old: &Value) -> Vec<FieldError> {
         let mut errors = Errors::new();
         validate(definition, &mut errors);
         spec::check_update(definition, old, &mut errors);

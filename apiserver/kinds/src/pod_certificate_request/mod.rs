@@ -88,7 +88,7 @@ impl Strategy for RequestStrategy {
         errors.into_vec()
     }
 
-    fn judge_update(&self, _context: &Context<'_>, request: &Value, old: &Value) -> Vec<FieldError> {
+    fn validate_whole_update(&self, _context: &Context<'_>, request: &Value, old: &Value) -> Vec<FieldError> {
         Errors::of(|errors| errors.immutable(&Path::root("spec"), request.sub("spec"), old.sub("spec")))
     }
 

@@ -41,18 +41,18 @@ pub fn of_write(
     }
 
     let after = Held::of(service);
-    let mut companions = Vec::new();
+    let mut extra_operations = Vec::new();
     for address in after.addresses.iter().filter(|address| !before.addresses.contains(address)) {
         let name = service.sub("metadata").text("name");
         let value = ip_address::of_service(address, context.namespace, name, context.now).to_string().into();
-        companions.push(ExtraOperation::Create { key: format!("{}{address}", ip_address::PREFIX), value });
+        extra_operations.push(ExtraOperation::Create { key: format!("{}{address}", ip_address::PREFIX), value });
     }
     for port in after.ports.iter().filter(|port| !before.ports.contains(port)) {
         let value = node_ports::claim(context.namespace, service.sub("metadata").text("name")).to_string().into();
-        companions.push(ExtraOperation::Create { key: format!("{}{port}", node_ports::PREFIX), value });
+        extra_operations.push(ExtraOperation::Create { key: format!("{}{port}", node_ports::PREFIX), value });
     }
-    companions.extend(releases(&before, &after));
-    Ok(companions)
+    extra_operations.extend(releases(&before, &after));
+    Ok(extra_operations)
 }
 
 pub fn of_delete(service: &Value) -> Vec<ExtraOperation> {

@@ -130,7 +130,7 @@ impl Strategy for ServiceStrategy {
         true
     }
 
-    fn companions(
+    fn extra_operations(
         &self,
         context: &Context<'_>,
         service: &mut Value,
@@ -139,7 +139,7 @@ impl Strategy for ServiceStrategy {
         claims::of_write(context, service, old)
     }
 
-    fn companions_of_delete(&self, service: &Value) -> Vec<ExtraOperation> {
+    fn extra_operations_of_delete(&self, service: &Value) -> Vec<ExtraOperation> {
         claims::of_delete(service)
     }
 }

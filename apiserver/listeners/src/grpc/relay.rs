@@ -112,7 +112,7 @@ impl Relay<'_> {
         if !self.remote.is_available {
             return Err(StatusError::service_unavailable("the server is currently unable to handle the request"));
         }
-        (question.user, question.patience) = (self.user.clone(), TIMEOUT);
+        (question.user, question.timeout) = (self.user.clone(), TIMEOUT);
         Ok(question)
     }
 }

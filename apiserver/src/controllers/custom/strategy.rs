@@ -30,7 +30,7 @@ impl Strategy for Instances {
         self.check(context, object, None)
     }
 
-    fn judge_update(&self, context: &Context<'_>, object: &Value, old: &Value) -> Vec<FieldError> {
+    fn validate_whole_update(&self, context: &Context<'_>, object: &Value, old: &Value) -> Vec<FieldError> {
         self.check(context, object, Some(old))
     }
 

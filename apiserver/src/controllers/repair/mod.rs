@@ -150,7 +150,7 @@ fn repair<T: Things>(cluster: &Cluster, mistake: &Mistake<'_>) -> Option<Write> 
             (claim.thing.as_str(), claim.revision, None, unchanged(&claim.namespace, &claim.name, revision))
         }
     };
-    Some(Write { key: format!("{}{thing}", T::PREFIX), expected, value, guard, companions: Vec::new(), lease: 0 })
+    Some(Write { key: format!("{}{thing}", T::PREFIX), expected, value, guard, extra_operations: Vec::new(), lease: 0 })
 }
 
 /// An event, which says the same for as long as it lives: its name follows from what it says.

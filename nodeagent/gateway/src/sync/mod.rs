@@ -19,7 +19,7 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::Secret;
 use keelson_client::{Client, ListOptions, Resource};
 use keelson_process::health::HealthCheck;
-use keelson_process::supervision::{Role, Spec, supervise};
+use keelson_process::supervision::{Actor, Spec, supervise};
 use keelson_process::{BoxError, Process, SocketStore};
 use keelson_routing::backend_tls::Policies;
 use keelson_routing::forward::{ListenerPort, Transport};
@@ -129,8 +129,8 @@ struct Active {
     has_other_controller: bool,
 }
 
-impl Role for Syncer {
-    type Mail = ();
+impl Actor for Syncer {
+    type Message = ();
 
     async fn handle(&mut self, (): ()) -> Result<(), BoxError> {
         self.sockets.close_expired();

@@ -71,7 +71,7 @@ impl Server {
             cluster: count("dns_cluster_answers", "DNS queries for names in the cluster domain"),
             kept: count("dns_kept_answers", "DNS queries for external names that were served from the cache"),
             asked: count("dns_asked_answers", "DNS queries that were forwarded to upstream name servers"),
-            refused: count("dns_refusals", "DNS packets that hold no valid query"),
+            refused: count("dns_invalid_packets", "DNS packets that hold no valid query"),
         };
         let (index, rules) = (RwLock::new(index), RwLock::default());
         Server { zone, index, rules, others, failures, turn: AtomicUsize::new(0), counts }

@@ -6,7 +6,7 @@ use std::process::Command;
 use std::thread;
 
 use ipnet::IpNet;
-use keelson_nftables::barriers::{self, Door, Passage};
+use keelson_nftables::barriers::{self, Opening, Passage};
 use nix::sched::{CloneFlags, unshare};
 
 fn run(line: &str) -> String {
@@ -62,7 +62,7 @@ fn one_port_is_opened_to_pods_and_nothing_else_to_anybody() {
         run("nft add chain inet host in { type filter hook input priority 0 ; policy drop ; }");
         run("nft add rule inet host in ip saddr 127.0.0.0/8 accept");
         let [from, address] = ["10.244.0.0/16", "10.96.0.10/32"].map(|text| text.parse::<IpNet>().expect("a network"));
-        let opening = Door { from, address: address.addr(), protocol: libc::IPPROTO_UDP as u8, port: 53 };
+        let opening = Opening { from, address: address.addr(), protocol: libc::IPPROTO_UDP as u8, port: 53 };
         let arrives = |from: &str, to: &str| {
             let server = UdpSocket::bind(to).expect("a socket");
             server.set_nonblocking(true).expect("not blocking");
@@ -73,7 +73,7 @@ fn one_port_is_opened_to_pods_and_nothing_else_to_anybody() {
         };
         assert!(!arrives("10.244.0.5", "10.96.0.10:53"));
         for _ in 0..2 {
-            barriers::let_through("test", &[Passage::Door(opening)]).expect("let through");
+            barriers::let_through("test", &[Passage::Opening(opening)]).expect("let through");
             let rules = run("iptables-nft -S INPUT");
             let ours = "-A INPUT -s 10.244.0.0/16 -d 10.96.0.10/32 -p udp";
             assert_eq!(rules.matches(ours).count(), 1, "{rules}");

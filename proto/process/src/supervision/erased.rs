@@ -30,7 +30,7 @@ impl<R: Actor> AnyActor for R {
     }
 
     fn handle(&mut self, message: AnyMessage) -> LocalBoxFuture<'_, Result<(), BoxError>> {
-        let message = message.downcast::<R::Mail>().expect("an actor's inbox holds its own messages");
+        let message = message.downcast::<R::Message>().expect("an actor's inbox holds its own messages");
         Actor::handle(self, *message).boxed_local()
     }
 }
@@ -41,7 +41,7 @@ pub(super) trait AnyInbox: Send {
     fn next(&mut self) -> BoxFuture<'_, Option<AnyMessage>>;
 }
 
-impl<Mail: Send + 'static> AnyInbox for mpsc::Receiver<Mail> {
+impl<Message: Send + 'static> AnyInbox for mpsc::Receiver<Message> {
     fn next(&mut self) -> BoxFuture<'_, Option<AnyMessage>> {
         async { self.recv().await.map(|message| Box::new(message) as AnyMessage) }.boxed()
     }

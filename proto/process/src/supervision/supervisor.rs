@@ -22,7 +22,7 @@ use crate::{BoxError, Process, Shutdown};
 const ABORT_GRACE: Duration = Duration::from_secs(5);
 
 /// Starts an actor under supervision. The factory is called on the actor's arbiter, at the start and after each failure.
-pub fn supervise<R, F>(process: &Process, spec: Spec, factory: F) -> Inbox<R::Mail>
+pub fn supervise<R, F>(process: &Process, spec: Spec, factory: F) -> Inbox<R::Message>
 where
     R: Actor,
     F: Fn() -> R + Send + Sync + Clone + 'static,

@@ -10,7 +10,7 @@ use tokio::sync::mpsc;
 
 /// What a test asks of the actor.
 #[derive(Debug)]
-enum Mail {
+enum Message {
     Note(u32),
     Panic,
     Fail,
@@ -24,15 +24,15 @@ struct Example {
 }
 
 impl Actor for Example {
-    type Mail = Mail;
+    type Message = Message;
 
-    async fn handle(&mut self, message: Mail) -> Result<(), BoxError> {
+    async fn handle(&mut self, message: Message) -> Result<(), BoxError> {
         match message {
-            Mail::Note(number) => self.seen.send((self.life, number))?,
-            Mail::Panic => panic!("asked to"),
-            Mail::Fail => return Err("asked to".into()),
-            Mail::Hang => std::future::pending().await,
-            Mail::BlockThread(until) => until.recv()?,
+            Message::Note(number) => self.seen.send((self.life, number))?,
+            Message::Panic => panic!("asked to"),
+            Message::Fail => return Err("asked to".into()),
+            Message::Hang => std::future::pending().await,
+            Message::BlockThread(until) => until.recv()?,
         }
         Ok(())
     }
@@ -48,7 +48,7 @@ fn in_a_system<Test: Future<Output = ()>>(test: impl FnOnce(Process) -> Test) {
 fn example(
     process: &Process,
     spec: Spec,
-) -> (keelson_process::supervision::Inbox<Mail>, mpsc::UnboundedReceiver<(u32, u32)>) {
+) -> (keelson_process::supervision::Inbox<Message>, mpsc::UnboundedReceiver<(u32, u32)>) {
     let (seen, notes) = mpsc::unbounded_channel();
     let lives = Arc::new(AtomicU32::new(0));
     let inbox =
@@ -64,8 +64,15 @@ fn quick(name: &str) -> Spec {
 fn a_panic_an_error_and_a_hang_each_cost_one_life_and_no_waiting_mail() {
     in_a_system(|process| async move {
         let (inbox, mut notes) = example(&process, quick("example"));
-        for message in [Mail::Note(1), Mail::Panic, Mail::Note(2), Mail::Fail, Mail::Note(3), Mail::Hang, Mail::Note(4)]
-        {
+        for message in [
+            Message::Note(1),
+            Message::Panic,
+            Message::Note(2),
+            Message::Fail,
+            Message::Note(3),
+            Message::Hang,
+            Message::Note(4),
+        ] {
             inbox.send(message).await.expect("taken");
         }
         let mut seen = Vec::new();
@@ -88,8 +95,8 @@ fn a_blocked_thread_is_replaced() {
     in_a_system(|process| async move {
         let (inbox, mut notes) = example(&process, quick("blocker"));
         let (release, until) = std::sync::mpsc::channel();
-        inbox.send(Mail::BlockThread(until)).await.expect("taken");
-        inbox.send(Mail::Note(1)).await.expect("taken");
+        inbox.send(Message::BlockThread(until)).await.expect("taken");
+        inbox.send(Message::Note(1)).await.expect("taken");
         assert_eq!(notes.recv().await, Some((1, 1)));
         drop(release);
     });
@@ -100,7 +107,7 @@ fn past_the_limit_the_process_is_told_to_end() {
     in_a_system(|process| async move {
         let (inbox, _notes) = example(&process, quick("hopeless").max_restarts(2, Duration::from_secs(60)));
         for _ in 0..3 {
-            inbox.send(Mail::Panic).await.expect("taken");
+            inbox.send(Message::Panic).await.expect("taken");
         }
         process.shutdown.begun().await;
         let cause = process.shutdown.failure().expect("a cause");
@@ -113,7 +120,7 @@ fn one_of_many_equals_ends_alone() {
     in_a_system(|process| async move {
         let (inbox, _notes) =
             example(&process, quick("pod").max_restarts(0, Duration::from_secs(60)).escalation(Escalation::StopRole));
-        inbox.send(Mail::Fail).await.expect("taken");
+        inbox.send(Message::Fail).await.expect("taken");
         inbox.ended().await;
         assert!(!process.shutdown.has_begun());
     });

@@ -458,7 +458,7 @@ impl Consensus {
                 Err(NotServed::NotLeader(_)) => Rejection::LeaderChanged,
                 Err(NotServed::Refused(rejection)) => rejection,
             };
-            outcomes.push(wire::Outcome { result: Some(wire::outcome::Result::Refusal(rejection.into())) });
+            outcomes.push(wire::Outcome { result: Some(wire::outcome::Result::Rejection(rejection.into())) });
         }
         Ok((outcomes, highest))
     }

@@ -49,7 +49,7 @@ pub struct Watcher {
     /// Told how far it is.
     pub reached: Arc<AtomicI64>,
     /// When to give up reaching the goal.
-    pub patience: Duration,
+    pub timeout: Duration,
 }
 
 /// Why a session is over.
@@ -73,7 +73,7 @@ impl Watcher {
         loop {
             if self.goal.borrow().is_some() {
                 let now = Instant::now();
-                if *deadline.get_or_insert(now + self.patience) < now {
+                if *deadline.get_or_insert(now + self.timeout) < now {
                     break;
                 }
             }

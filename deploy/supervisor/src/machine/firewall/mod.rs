@@ -11,7 +11,7 @@ use ipnet::IpNet;
 use keelson_cli::{Error, Result};
 use keelson_formats::family::Family;
 use keelson_nftables::Table;
-use keelson_nftables::barriers::{self, Door, Passage};
+use keelson_nftables::barriers::{self, Opening, Passage};
 use keelson_nftables::dump::{self, Fingerprint};
 
 use crate::cluster::{Cluster, Network, OfFamily, Part};
@@ -76,15 +76,15 @@ fn passages(cluster: &Cluster) -> Vec<Passage> {
         let api = cluster.advertise_address.or(cluster.address).filter(|_| cluster.is_server());
         openings.extend([(dns, tcp, 53), (dns, udp, 53), (api, tcp, ports.api)].into_iter().filter_map(
             |(address, protocol, port)| {
-                Some(Door { from: cluster.ranges.pods.of(address?.family())?, address: address?, protocol, port })
+                Some(Opening { from: cluster.ranges.pods.of(address?.family())?, address: address?, protocol, port })
             },
         ));
     } else {
         // Nodes find the API server at the machine's address on their bridge.
         let (address, from) = (cluster.api_on_bridge(), cluster.gateway(cluster.ranges.primary()).trunc());
-        openings.extend([ports.api, ports.api_grpc].map(|port| Door { from, address, protocol: tcp, port }));
+        openings.extend([ports.api, ports.api_grpc].map(|port| Opening { from, address, protocol: tcp, port }));
     }
-    networks(cluster).into_iter().map(Passage::Network).chain(openings.into_iter().map(Passage::Door)).collect()
+    networks(cluster).into_iter().map(Passage::Network).chain(openings.into_iter().map(Passage::Opening)).collect()
 }
 
 /// The chains of nftables whose policy drops.

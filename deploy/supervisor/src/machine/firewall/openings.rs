@@ -63,7 +63,7 @@ fn accepts(name: &str, passages: &[Passage]) -> Vec<Accept> {
                     iptables: format!("-{end} {network}"),
                 }));
             }
-            Passage::Door(opening) => {
+            Passage::Opening(opening) => {
                 let (from, to, port, family) = (opening.from, opening.address, opening.port, opening.address.family());
                 let protocol = if i32::from(opening.protocol) == nix::libc::IPPROTO_UDP { "udp" } else { "tcp" };
                 all.push(Accept {
