@@ -11,6 +11,7 @@ pub mod host;
 pub mod json;
 pub mod path;
 pub mod quantity;
+pub mod release;
 pub mod span;
 pub mod terminal;
 pub mod text;

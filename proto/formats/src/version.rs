@@ -1,6 +1,6 @@
 //! Keelson's version, in the forms in which it is shown.
 //!
-//! The crates themselves stay at 0.1.0, because Cargo would take any later minor version for a break.
+//! The crates are not published, and their own version says nothing.
 
 use std::sync::OnceLock;
 

@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use keelson_config::shared::OptOut;
+use keelson_formats::release::Release;
 use serde::{Deserialize, Serialize};
 
 use crate::machines::{GRACE, Machine};
@@ -372,7 +373,12 @@ impl Rollout {
             Ok(package) if package::is_earlier(&package.version, &report.version) => {
                 Some(format!("has the later version {}", report.version))
             }
-            chosen => chosen.err(),
+            Ok(package) => {
+                let releases = Release::parse(&report.version).zip(Release::parse(&package.version));
+                let step = releases.and_then(|(present, wanted)| present.step_between(wanted));
+                step.map(|step| format!("has version {}, and must be upgraded to {step} first", report.version))
+            }
+            Err(why) => Some(why),
         };
         report.declined.get(&OptOut::Upgrades).cloned().or(of_package)
     }

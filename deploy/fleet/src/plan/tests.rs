@@ -142,6 +142,17 @@ fn a_machine_that_turns_unhealthy_after_its_step_stops_the_rollout() {
 }
 
 #[test]
+fn a_machine_skips_no_release() {
+    let mut simulation = Simulation::new(upgrade());
+    let report = simulation.report("d");
+    report.version = "0.6.0".into();
+    let report = report.clone();
+    let obstacle = simulation.rollout.obstacle(&report);
+    assert_eq!(obstacle.as_deref(), Some("has version 0.6.0, and must be upgraded to 0.7.0 first"));
+    assert_eq!(simulation.run(50), "A B C e f g h");
+}
+
+#[test]
 fn a_worker_catches_up_and_its_late_failure_is_its_own() {
     let mut simulation =
         Simulation { off: vec!["d".into(), "e".into()], broken: "e".into(), ..Simulation::new(upgrade()) };

@@ -5,15 +5,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use keelson_cli::{Error, Result, output, retry};
+use keelson_formats::release::Release;
+use keelson_process::identity::TlsMaterial;
+use keelson_process::{BoxError, VERSION};
 use keelson_supervisor::cluster::{OfFamily, PerFamily, Server};
-use keelson_supervisor::join::line::{Request, Returning, Token};
+use keelson_supervisor::join::line::{Claims, Request, Returning, Token};
 use keelson_supervisor::join::pinned::{self, fingerprint};
-use keelson_supervisor::join::protocol::{PROTOCOL, Reply, STATED_VERSION, TIMEOUT, Welcome, receive, send};
+use keelson_supervisor::join::protocol::{PROTOCOL, Reply, TIMEOUT, Welcome, receive, send};
 use keelson_supervisor::join::reach;
-use keelson_supervisor::join::shared::KNOWS_KEYRING;
 use keelson_supervisor::join::token::Role;
-use keelson_supervisor::machine;
 use keelson_supervisor::pki::SigningRequest;
+use keelson_supervisor::{api, machine};
 use rustls::CertificateError;
 use rustls::pki_types::ServerName;
 use tokio::net::{TcpListener, TcpSocket, TcpStream, lookup_host};
@@ -74,7 +76,8 @@ pub async fn ask(
     let request = SigningRequest::new(name)?;
     let message = Request {
         protocol: PROTOCOL,
-        version: format!("{STATED_VERSION}{KNOWS_KEYRING}"),
+        release: Some(VERSION.to_owned()),
+        claims: Claims::all(),
         id: token.id.clone(),
         secret: token.secret.clone(),
         node: name.to_owned(),
@@ -82,12 +85,8 @@ pub async fn ask(
         now: jiff::Timestamp::now().as_second(),
         signing_request: request.pem,
         slot: Some(slot),
-        knows_ranges: true,
-        knows_ipv6: true,
-        knows_incarnations: true,
         returning,
         is_witness,
-        knows_wireguard: true,
         is_behind_nat,
     };
     let spoken = async {
@@ -103,16 +102,40 @@ pub async fn ask(
             if fingerprint(&authority) != token.authority {
                 return Err(Error::new(format!("{server} sent the certificate of another cluster")).into());
             }
-            // A server of an earlier release ignores what the machine wants to be.
-            if is_witness != welcome.witness.is_some() {
-                return Err(Error::new("the token is not a witness's")
-                    .hint("upgrade the servers, and make one with `keelson token create --role witness`")
-                    .into());
-            }
             reach_server(&welcome).await?;
+            check_release(&welcome, &request.key).await?;
             Ok(Asked { key: request.key, address: welcome.overlay_address.unwrap_or(address), welcome: *welcome })
         }
     }
+}
+
+/// Refuses a cluster whose release does not mix with this one. Servers up to 0.7.0 neither check that nor name their release, so their
+/// API is asked. A witness need not be able to reach it.
+async fn check_release(welcome: &Welcome, key: &str) -> Result<()> {
+    let Some(&server) = welcome.servers.first().filter(|_| welcome.release.is_none()) else { return Ok(()) };
+    let [ca, certificate, key] = [&*welcome.authority, &*welcome.certificate, key].map(Vec::from);
+    let address = SocketAddr::new(server.address, server.ports().api);
+    match release_at(address, &TlsMaterial { ca, certificate, key }).await {
+        Ok(release) => release.step_between(Release::this()).map_or(Ok(()), |step| {
+            let why = format!(
+                "this machine has keelson {VERSION}, and the cluster {release}: only adjacent releases work together"
+            );
+            Err(Error::new(why)
+                .hint(format!("upgrade the cluster to {step} first, or install the cluster's version here")))
+        }),
+        Err(_) if welcome.witness.is_some() => Ok(()),
+        Err(error) => {
+            Err(Error::tried("ask the cluster for its version", error)
+                .hint("see `keelson status` there, and try again"))
+        }
+    }
+}
+
+async fn release_at(api: SocketAddr, identity: &TlsMaterial) -> Result<Release, BoxError> {
+    let client = api::https(identity.client_config()?).resolve(pinned::SERVER, api).timeout(REACHABLE).build()?;
+    let response = client.get(format!("https://{}:{}/version", pinned::SERVER, api.port())).send().await?;
+    let version: serde_json::Value = serde_json::from_slice(&response.error_for_status()?.bytes().await?)?;
+    Ok(Release::of_kubernetes(version["gitVersion"].as_str().ok_or("its response has no gitVersion")?))
 }
 
 async fn reach_server(welcome: &Welcome) -> Result<()> {

@@ -40,6 +40,7 @@ pub const WORKER_STEPS: u32 = 4;
 
 pub async fn up(layout: &Layout, options: Options) -> Result<()> {
     let binaries = binaries(options.binaries.as_deref())?;
+    upgrade::require_adjacent(layout)?;
     restore::refuse_half_restored(layout)?;
     Mark::Importing.refuse(layout)?;
     if let Ok(Some(cluster)) = Cluster::load(layout)

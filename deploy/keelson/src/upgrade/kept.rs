@@ -4,19 +4,18 @@
 //! made none, they are copied from the running processes. `programs/previous` is what `--back` runs, and the newest of the
 //! [`generations`].
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 
 use keelson_backup::take;
 use keelson_cli::{Error, Result, say};
 use keelson_supervisor::cluster::{COMPONENTS, Cluster, Layout, binary};
+use keelson_supervisor::files;
 use keelson_supervisor::kept::{
-    BACKUP, FORMATS, RETURNED, UNDER_WAY, formats, knows, last_good, only_by_restore, path_of, previous, programs,
-    require_formats, returned_to,
+    BACKUP, FORMATS, RETURNED, UNDER_WAY, formats, last_good, path_of, previous, programs, require_formats, returned_to,
 };
 use keelson_supervisor::plan::{self, Facts, gateway};
 use keelson_supervisor::processes::{Record, supervisor};
-use keelson_supervisor::{files, keys, machine};
 
 use super::generations;
 
@@ -62,7 +61,7 @@ pub async fn keep_old(layout: &Layout, cluster: &Cluster, facts: &Facts) -> Resu
             _ if link.exists() => (link.clone(), files::stamp(&link) == files::stamp(&new)),
             Some(record) => (format!("/proc/{}/exe", record.pid).into(), record.runs(&new)),
             None if name == "keelson" => return Ok(()),
-            // The earlier release has none, or does without.
+            // The machine does without one.
             None if name == gateway::NAME => continue,
             None if name == "cni-bridge" => (layout.state().join("cni/bin").join(name), true),
             // One that does not run on this machine only has to be there.
@@ -96,10 +95,6 @@ pub async fn keep_old(layout: &Layout, cluster: &Cluster, facts: &Facts) -> Resu
     Ok(())
 }
 
-pub fn has_gateway(layout: &Layout) -> bool {
-    previous(layout, gateway::NAME).exists()
-}
-
 pub fn go_back(layout: &Layout, cluster: &Cluster) -> Result<()> {
     let Ok(then) = files::text(&previous(layout, FORMATS)) else {
         return Err(Error::new("this machine has kept no earlier binaries")
@@ -108,13 +103,7 @@ pub fn go_back(layout: &Layout, cluster: &Cluster) -> Result<()> {
     keelson_files::read_editable(&previous(layout, FORMATS))
         .map_err(|error| Error::file("read", &previous(layout, FORMATS), error))?;
     require_formats(layout, cluster, &then)?;
-    let needs_keys = keys::load(layout)?.is_in_use() || keys::users_configuration(cluster).is_some();
-    if needs_keys && !can_decrypt(&previous(layout, "apiserver")) {
-        let obstacle = "the previous binaries cannot decrypt Secrets or use rotated keys, which this cluster has now";
-        return Err(only_by_restore(layout, obstacle));
-    }
     check_flags(layout, cluster)?;
-    check_shared_settings(layout)?;
     [UNDER_WAY, RETURNED].iter().try_for_each(|file| files::write(&previous(layout, file), b"", 0o644))
 }
 
@@ -122,7 +111,6 @@ pub fn go_back(layout: &Layout, cluster: &Cluster) -> Result<()> {
 fn check_flags(layout: &Layout, cluster: &Cluster) -> Result<()> {
     for (process, flags) in &cluster.extra_flags {
         let component = process.split('-').next().unwrap_or_default();
-        // An earlier release may lack the component.
         let output = Command::new(previous(layout, component)).args(flags).arg("--help").current_dir("/").output();
         if let Some(rejection) = output.ok().filter(|output| !output.status.success()) {
             return Err(Error::new(format!("the previous {component} refuses its flags"))
@@ -133,23 +121,6 @@ fn check_flags(layout: &Layout, cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// A release that does not read them would serve without their policies, and delete the objects of their manifests.
-fn check_shared_settings(layout: &Layout) -> Result<()> {
-    let shared = layout.shared_settings();
-    if !shared.exists() || knows(&previous(layout, "keelson"), &["config", "apply"]) {
-        return Ok(());
-    }
-    Err(Error::new("the previous version does not read the cluster's shared settings").hint(format!(
-        "move what {} has into this machine's own configuration and manifests, and remove it",
-        shared.display()
-    )))
-}
-
-/// Encryption at rest and the rotation of keys came with one release.
-fn can_decrypt(apiserver: &Path) -> bool {
-    machine::printed(apiserver, "--help").contains("--encryption-provider-config")
-}
-
 pub fn leave(layout: &Layout) -> Result<()> {
     files::remove(&previous(layout, RETURNED))
 }
@@ -158,6 +129,7 @@ pub fn leave(layout: &Layout) -> Result<()> {
 mod tests {
     use keelson_supervisor::cluster::Network;
     use keelson_supervisor::kept::backup;
+    use keelson_supervisor::machine;
 
     use super::*;
 
@@ -172,20 +144,6 @@ mod tests {
             cluster.extra_flags.insert("nodeagent-node-1".to_owned(), vec![flag.to_owned()]);
             assert_eq!(go_back(&layout, &cluster).is_ok(), is_known);
             assert_eq!(returned_to(&layout).is_some(), is_known);
-        }
-        Ok(())
-    }
-
-    #[test]
-    fn shared_settings_stop_a_rollback_to_a_version_that_ignores_them() -> Result<()> {
-        let root = tempfile::tempdir().expect("a directory");
-        let layout = Layout::new(root.path());
-        let cluster = Cluster::new(1, Network::Host, 1, 1, root.path().join("bin"));
-        files::write(&previous(&layout, FORMATS), formats(&layout, &cluster).as_bytes(), 0o644)?;
-        files::directory(&layout.shared_settings(), 0o700)?;
-        for (script, is_allowed) in [("#!/bin/sh\nexit 2", false), ("#!/bin/sh\nexit 0", true)] {
-            files::write(&previous(&layout, "keelson"), script.as_bytes(), 0o755)?;
-            assert_eq!(go_back(&layout, &cluster).is_ok(), is_allowed);
         }
         Ok(())
     }
@@ -248,8 +206,6 @@ mod tests {
         }
         go_back(&layout, &cluster)?;
         leave(&layout)?;
-        keys::ensure(&layout, &cluster)?;
-        assert!(go_back(&layout, &cluster).is_err_and(|error| error.to_string().contains("cannot decrypt Secrets")));
         write(layout.store("member-1").join("member.json"), r#"{"format":5}"#)?;
         assert!(go_back(&layout, &cluster).is_err_and(|error| error.to_string().contains("store 5")));
         assert_eq!(returned_to(&layout), None);

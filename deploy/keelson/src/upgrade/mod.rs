@@ -4,6 +4,7 @@
 //! replaces one process after the other ([`rolling`]). What is left to do is read from the processes themselves, so an upgrade that
 //! was cut short goes on with the next `up`.
 
+mod adjacent;
 mod generations;
 mod kept;
 mod rolling;
@@ -16,10 +17,10 @@ use keelson_cli::{Error, Result, say};
 use keelson_supervisor::cluster::{Cluster, Layout};
 use keelson_supervisor::files;
 use keelson_supervisor::kept::{filters_strangers, previous, returned_to};
-use keelson_supervisor::machine::{self, firewall, network};
-use keelson_supervisor::plan::gateway;
+use keelson_supervisor::machine::{self, firewall};
 use keelson_supervisor::processes::{self, supervisor};
 
+pub use adjacent::require_adjacent;
 pub use kept::{keep_old, remember};
 pub use rolling::{outdated, roll};
 
@@ -37,20 +38,15 @@ fn is_this(binary: &std::path::Path) -> bool {
 /// What `keelson upgrade` does before it is an `up`.
 pub async fn turn(layout: &Layout, back: bool) -> Result<()> {
     machine::need_root()?;
-    let mut cluster = Cluster::demand(layout)?;
+    let cluster = Cluster::demand(layout)?;
     let alone = files::lock(&layout.configuration())?;
     if !back {
+        require_adjacent(layout)?;
         return kept::leave(layout);
     }
+    adjacent::require_adjacent_previous(layout)?;
     kept::go_back(layout, &cluster)?;
     supervisor::end(layout).await;
-    if !kept::has_gateway(layout) && !cluster.is_witness {
-        // The earlier release would neither stop it nor know it.
-        processes::end_of_kind(layout, &cluster, &machine::facts(), gateway::NAME, |_| false).await;
-        network::remove_gateway_address(&cluster).await?;
-        gateway::forget_flags(&mut cluster);
-        cluster.save(layout)?;
-    }
     if cluster.drops_strangers() && !filters_strangers(&previous(layout, "keelson")) {
         processes::end_of_kind(layout, &cluster, &machine::facts(), "nodeagent", |_| false).await;
         firewall::admit_strangers(&cluster);

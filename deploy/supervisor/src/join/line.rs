@@ -47,8 +47,10 @@ impl FromStr for Token {
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Request {
     pub protocol: u32,
-    /// A server admits only machines whose stated version is next to its own.
-    pub version: String,
+    /// The machine's version. A server admits only the releases next to its own. 0.7.0 sends none.
+    pub release: Option<String>,
+    #[serde(flatten)]
+    pub claims: Claims,
     pub id: String,
     pub secret: String,
     pub node: String,
@@ -60,26 +62,32 @@ pub struct Request {
     /// The machine listens at the ports of this slot while it asks, so that the cluster can try them.
     #[serde(default)]
     pub slot: Option<u8>,
-    /// Whether it takes the address ranges from the response. An earlier release would use the default ones.
-    #[serde(default)]
-    pub knows_ranges: bool,
-    /// Whether it can read ranges of IPv6 in the response.
-    #[serde(default)]
-    pub knows_ipv6: bool,
-    /// Whether it will ask for a new certificate after a restore.
-    #[serde(default)]
-    pub knows_incarnations: bool,
     #[serde(default)]
     pub returning: Option<Returning>,
     /// Whether it wants to be a witness. The token must say the same.
     #[serde(default)]
     pub is_witness: bool,
-    /// Whether it can take part in an encrypted network.
-    #[serde(default)]
-    pub knows_wireguard: bool,
     /// Whether it wants an overlay address even if the cluster sees its own.
     #[serde(default)]
     pub is_behind_nat: bool,
+}
+
+/// What a server of 0.7.0 requires instead of [`Request::release`]. Releases before 0.6.0 send only a part of it.
+#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Claims {
+    version: String,
+    knows_ranges: bool,
+    knows_ipv6: bool,
+    knows_incarnations: bool,
+    knows_wireguard: bool,
+}
+
+impl Claims {
+    pub fn all() -> Claims {
+        let version = "0.1.0+keyring".to_owned();
+        Claims { version, knows_ranges: true, knows_ipv6: true, knows_incarnations: true, knows_wireguard: true }
+    }
 }
 
 /// What a machine says of itself that has been in a cluster.

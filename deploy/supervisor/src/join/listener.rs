@@ -8,6 +8,7 @@ use jiff::Timestamp;
 use keelson_cli::{Error, Result};
 use keelson_client::nodes::is_ready;
 use keelson_formats::family::Family;
+use keelson_formats::release::Release;
 use keelson_formats::terminal::quoted;
 use keelson_process::VERSION;
 use tokio::net::{TcpListener, TcpStream};
@@ -15,17 +16,15 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 
-use super::line::Request;
-use super::protocol::{
-    ForServer, ForWitness, PROTOCOL, Rejection, Reply, STATED_VERSION, TIMEOUT, Welcome, receive, send,
-};
+use super::line::{Claims, Request};
+use super::protocol::{ForServer, ForWitness, PROTOCOL, Rejection, Reply, TIMEOUT, Welcome, receive, send};
 use super::token::{self, Role};
 use super::{nat, pinned, reach, shared};
 use crate::cluster::{self, Cluster, Layout, Member, OfFamily, Server, is_founders_name, servers, url};
 use crate::pki::{Authority, Subject, api_names};
 use crate::store::{self, Access};
 use crate::witness::registry;
-use crate::{api, incarnation, keys, plan};
+use crate::{api, incarnation, plan};
 
 /// Machines that are spoken with at once.
 const AT_ONCE: usize = 8;
@@ -133,29 +132,7 @@ async fn check(layout: &Layout, cluster: &Cluster, request: &Request, peer: IpAd
         return refuse(format!("the token is a {role}'s"), what_to_do);
     }
     may_be_called(&request.node, &api_names(cluster))?;
-    let version = request.version.trim_end_matches(shared::KNOWS_KEYRING);
-    if request.protocol != PROTOCOL || !are_neighbours(version, STATED_VERSION) {
-        let why = format!("this machine has keelson {version}, and the cluster {VERSION}");
-        return refuse(why, "install the cluster's version here: only versions next to each other work together");
-    }
-    if !(request.knows_ranges || cluster.ranges.is_default() && cluster.networking.is_default()) {
-        let why = format!("this machine's keelson {version} knows only the default address ranges and network");
-        return refuse(why, "install the cluster's version here");
-    }
-    if cluster.ranges.has(Family::V6) && !request.knows_ipv6 {
-        return refuse(format!("this machine's keelson {version} knows no IPv6"), "install the cluster's version here");
-    }
-    if cluster.networking.is_encrypted() && !request.knows_wireguard && role != Role::Witness {
-        return refuse(
-            "this machine's keelson cannot encrypt the network".to_owned(),
-            "install the cluster's version here",
-        );
-    }
-    if role == Role::Server && cluster.incarnation > 0 && !request.knows_incarnations {
-        let why =
-            format!("this machine's keelson {version} cannot serve a cluster that has been restored or recovered");
-        return refuse(why, "install the cluster's version here");
-    }
+    check_release(request)?;
     let primary = cluster.ranges.primary();
     if peer.family() != primary {
         let why = format!("this machine came by {}, and the cluster's machines connect by {primary}", peer.family());
@@ -225,10 +202,6 @@ async fn check(layout: &Layout, cluster: &Cluster, request: &Request, peer: IpAd
         return Ok(Grant::Witness(admission, ForWitness { members: of_servers, has_member }));
     }
     let keys = shared::keys(layout).map_err(not_well)?;
-    if keys.contains_key(keys::KEYRING) && !request.version.ends_with(shared::KNOWS_KEYRING) {
-        let why = format!("this machine's keelson {version} cannot use the cluster's encryption and signing keys");
-        return refuse(why, "install the cluster's version here");
-    }
     let (tls_sans, virtual_ip) = (cluster.tls_sans.clone(), cluster.virtual_ip);
     Ok(Grant::Server(ForServer { keys, members: of_servers, tls_sans, virtual_ip, has_member }))
 }
@@ -249,13 +222,25 @@ fn member_before<'a>(members: &'a [Member], name: &str, address: IpAddr) -> Opti
     Some(if is_founders_name(&same.name) { "node-1" } else { &same.name })
 }
 
-/// The same major version, and minor ones that differ by one at most.
-fn are_neighbours(one: &str, other: &str) -> bool {
-    let numbers = |version: &str| {
-        let mut numbers = version.split('.').map(|number| number.parse::<u32>().ok());
-        numbers.next()?.zip(numbers.next()?)
+/// Refuses a machine whose release does not mix with this server's.
+fn check_release(request: &Request) -> Result<(), Rejection> {
+    let version = match &request.release {
+        Some(version) => version,
+        None if request.claims == Claims::all() => "0.7.0",
+        None => "0.5.0 or earlier",
     };
-    numbers(one).zip(numbers(other)).is_some_and(|(one, other)| one.0 == other.0 && one.1.abs_diff(other.1) <= 1)
+    let (own, release) = (Release::this(), Release::parse(version));
+    let what_to_do = match release.map(|release| (release, release.step_between(own))) {
+        Some((_, None)) if request.protocol == PROTOCOL => return Ok(()),
+        Some((release, Some(step))) if release > own => {
+            format!("install {VERSION} here, or upgrade the cluster to {step} first")
+        }
+        _ => format!("install {VERSION} here"),
+    };
+    let why = format!(
+        "this machine has keelson {version:.40}, and the cluster {VERSION}: only adjacent releases work together"
+    );
+    Err((why, what_to_do))
 }
 
 /// A machine gets a certificate for its own name, or it could pass for another one.
@@ -280,7 +265,7 @@ fn welcome(
     request: &Request,
     grant: Grant,
 ) -> Result<Welcome> {
-    let incarnation = if request.knows_incarnations { cluster.incarnation } else { 0 };
+    let incarnation = cluster.incarnation;
     let overlay_address = if let Grant::Worker(address) = grant { address } else { None };
     let node = Subject { incarnation, ..Subject::of_node(&request.node, overlay_address.unwrap_or(request.address)) };
     let (subject, server, witness) = match grant {
@@ -294,6 +279,7 @@ fn welcome(
     let file = layout.pki_file("ca", "crt");
     let authority = std::fs::read_to_string(&file).map_err(|error| Error::file("read", &file, error))?;
     Ok(Welcome {
+        release: Some(VERSION.to_owned()),
         cluster_id: Some(incarnation::cluster_id(layout)?),
         incarnation,
         statements: incarnation::statements(layout)?,
@@ -330,12 +316,21 @@ mod tests {
     }
 
     #[test]
-    fn only_versions_next_to_each_other_join() {
-        for (version, fits) in
-            [("1.4.9", true), ("1.3.0", true), ("1.5.0-rc.1", true), ("1.6.0", false), ("2.4.0", false), ("", false)]
-        {
-            assert_eq!(are_neighbours(version, "1.4.0"), fits, "{version}");
-        }
+    fn only_adjacent_releases_join() {
+        let check = |fields: &str| {
+            let common = r#""protocol":3,"id":"","secret":"","node":"n","address":"::1","now":1,"signing_request":"""#;
+            check_release(&serde_json::from_str(&format!("{{{common},{fields}}}")).expect("a request"))
+        };
+        let next = Release::this().next();
+        assert_eq!(check(&format!(r#""release":"{next}""#)), Ok(()));
+        let (_, what_to_do) = check(&format!(r#""release":"{}""#, next.next())).expect_err("two apart");
+        assert!(what_to_do.ends_with(&format!("upgrade the cluster to {next} first")), "{what_to_do}");
+        assert!(check(r#""release":"new""#).is_err());
+
+        let before_encryption =
+            r#""version":"0.1.0+keyring","knows_ranges":true,"knows_ipv6":true,"knows_incarnations":true"#;
+        assert!(check(before_encryption).is_err());
+        assert_eq!(check(&format!(r#"{before_encryption},"knows_wireguard":true"#)), Ok(()));
     }
 
     #[test]

@@ -13,9 +13,6 @@ use crate::incarnation::Signed;
 
 /// The version of the two messages.
 pub const PROTOCOL: u32 = 3;
-/// The version that a joining machine states. Releases up to 0.5.0 all call themselves 0.1.0, and reject a machine that is more than
-/// one minor version away from that.
-pub const STATED_VERSION: &str = "0.1.0";
 /// Longer than any message is.
 const MAX_MESSAGE_BYTES: u64 = 64 << 10;
 pub const TIMEOUT: Duration = Duration::from_secs(20);
@@ -38,6 +35,8 @@ pub enum Reply {
 /// What a machine needs to know of its cluster.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Welcome {
+    /// The server's version, which shows that it has checked the machine's. 0.7.0 sends none.
+    pub release: Option<String>,
     /// In PEM, as the CA's.
     pub certificate: String,
     pub authority: String,

@@ -17,9 +17,6 @@ use crate::pki::{Pair, Pairs};
 /// Files of the cluster's `pki`: name and extension.
 const KEYS: [(&str, &str); 3] = [("ca", "key"), ("sa", "key"), ("sa", "pub")];
 
-/// Build metadata in the version of a machine that joins: it takes the keyring over. Earlier releases ignore both.
-pub const KNOWS_KEYRING: &str = "+keyring";
-
 /// By the names of their files.
 pub type Keys = BTreeMap<String, String>;
 

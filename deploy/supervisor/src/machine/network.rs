@@ -194,7 +194,7 @@ async fn ensure_address(links: &Handle, index: u32, network: IpNet) -> Result<()
 }
 
 /// Takes from the loopback interface the address from which the gateway reaches pods.
-pub async fn remove_gateway_address(cluster: &Cluster) -> Result<()> {
+async fn remove_gateway_address(cluster: &Cluster) -> Result<()> {
     if cluster.network != Network::Host {
         return Ok(());
     }

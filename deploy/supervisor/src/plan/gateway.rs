@@ -1,4 +1,4 @@
-//! Whether this machine runs the gateway. It can be switched off, and earlier releases have none.
+//! Whether this machine runs the gateway. It can be switched off.
 
 use crate::cluster::{Cluster, Flags, Part, binary};
 
@@ -13,13 +13,6 @@ pub fn runs_on(cluster: &Cluster, node: &str) -> bool {
     let flags = cluster.extra_flags.get(&format!("{NAME}-{node}")).or_else(|| cluster.extra_flags.get(NAME));
     let enabled = flags.into_iter().flatten().rev().find_map(|flag| flag.strip_prefix("--enabled="));
     enabled != Some("false") && cluster.networking.has(Part::Gateway) && is_installed(cluster)
-}
-
-/// A release without a gateway refuses flags for a component that it does not know.
-pub fn forget_flags(cluster: &mut Cluster) {
-    let forget = |flags: &mut Flags| flags.retain(|component, _| component.split('-').next() != Some(NAME));
-    forget(&mut cluster.extra_flags);
-    cluster.settings.iter_mut().for_each(|settings| forget(&mut settings.given));
 }
 
 #[cfg(test)]
@@ -41,7 +34,7 @@ mod tests {
         std::fs::write(binaries.path().join(NAME), "").expect("a file");
         cluster.extra_flags.insert("gateway-node-2".into(), vec!["--enabled=false".into()]);
         assert_eq!(planned(&cluster), ["gateway-node-1"]);
-        forget_flags(&mut cluster);
+        cluster.extra_flags.clear();
         assert_eq!(planned(&cluster).len(), 2);
         cluster.networking.disable([Part::Gateway]);
         assert!(planned(&cluster).is_empty());

@@ -64,7 +64,7 @@ fn run_own(machine: &Machine, words: &str) -> Result<String> {
 pub struct Release(tempfile::TempDir);
 
 impl Release {
-    const TOP: &str = "keelson-99.0.0";
+    const TOP: &str = concat!("keelson-", keelson_process::version::number!(), "+packed");
 
     pub fn new() -> Result<Release> {
         let release = Release(scratch_directory()?);
