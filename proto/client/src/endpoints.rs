@@ -19,8 +19,6 @@ use tonic::{Code, Status};
 use crate::Client;
 
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
-/// An API server of an earlier release does not have the service.
-const UNIMPLEMENTED_BACKOFF: Duration = Duration::from_secs(30);
 /// When one API server has responded, a dead one is waited for no longer than this.
 const OTHER_SERVERS_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -58,12 +56,8 @@ impl Acknowledger {
             if opened.elapsed() > BACKOFF.limit {
                 backoff.reset();
             }
-            let delay = match &ended {
-                Err(status) if status.code() == Code::Unimplemented => UNIMPLEMENTED_BACKOFF,
-                _ => backoff.fail(),
-            };
             tracing::debug!(?ended, "the stream that acknowledges EndpointSlices ended");
-            sleep(delay).await;
+            sleep(backoff.fail()).await;
         }
     }
 

@@ -14,7 +14,6 @@ use serde_json::value::RawValue;
 use crate::{Api, Client, Error, Resource, WatchEvent, WatchOptions};
 
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(3));
-/// For an API server of an earlier release, which knows no questions.
 const PAUSE_AFTER_ERROR: Duration = Duration::from_secs(30);
 
 /// JSON, or a sentence for the user.

@@ -40,7 +40,11 @@ pub use socket_store::SocketStore;
 pub use task::{spawn, spawn_blocking, spawn_on, spawn_thread};
 pub use telemetry::Options as TelemetryOptions;
 pub use {
-    backoff::Backoff, dial::dial, keelson_boxed::boxed, keelson_formats::version, stamps::Stamps,
+    backoff::Backoff,
+    dial::dial,
+    keelson_boxed::boxed,
+    keelson_formats::{release, version},
+    stamps::Stamps,
     token_bucket::TokenBucket,
 };
 

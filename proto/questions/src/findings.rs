@@ -1,7 +1,7 @@
 //! What a machine has found wrong with itself. `keelson status`, `doctor` and `why` share these types, so none reads another's sentences.
 //!
 //! The agent serves its findings at [`AGENT_PATH`], and `keelson status -o json` has those of the whole machine. Both are made only
-//! when somebody asks. An agent of an earlier release responds with 404.
+//! when somebody asks.
 
 use std::fmt;
 use std::net::IpAddr;

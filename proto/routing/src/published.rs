@@ -26,10 +26,8 @@ pub const STATE_KEY: &str = "state.json";
 pub const PORTS: &str = keys::GATEWAY_PORTS;
 /// The same for UDP.
 pub const UDP_PORTS: &str = "keelson.dev/gateway-udp-ports";
-/// A key beside [`STATE_KEY`], by which the controller says that the servers let nodes watch [`LATER_RESOURCES`].
+/// A key beside [`STATE_KEY`], without which a gateway of 0.7.0 watches only a part of the resources.
 pub const ALL_RESOURCES_KEY: &str = "all-resources";
-/// Those that the first release with a gateway did not know. A watch that is forbidden would keep a node from serving anything.
-pub const LATER_RESOURCES: [&str; 4] = ["backendtlspolicies", "listenersets", "tcproutes", "udproutes"];
 pub const OPEN: &str = "Open";
 
 /// The version in which each resource of Gateway API is read.

@@ -64,11 +64,10 @@ pub fn of_agents(view: &View) -> Findings {
     replies.into_iter().flatten().flatten().collect()
 }
 
-/// What `keelson status -o json` prints. That of an earlier release has only sentences.
+/// What `keelson status -o json` prints.
 #[derive(Deserialize)]
 struct Status {
-    findings: Option<Vec<Finding>>,
-    problems: Vec<String>,
+    findings: Vec<Finding>,
 }
 
 /// Has `keelson status` run on the machines of these nodes. It takes the same right as `keelson status --machine`.
@@ -83,14 +82,7 @@ pub fn of_supervisors(view: &View, nodes: &[&str]) -> Findings {
     }));
     let mut all = Findings::new();
     for (node, status) in view.wait(2 * STATUS_TIMEOUT, async { Ok(asking.await) }).into_iter().flatten().flatten() {
-        match status.findings {
-            Some(findings) => drop(all.insert(node, findings.into_iter().take(MAX_FINDINGS_OF_MACHINE).collect())),
-            None => {
-                for problem in status.problems.iter().take(MAX_FINDINGS_OF_MACHINE) {
-                    view.note(format!("`keelson status` on {node} says: {problem:.400}."));
-                }
-            }
-        }
+        all.insert(node, status.findings.into_iter().take(MAX_FINDINGS_OF_MACHINE).collect());
     }
     all
 }

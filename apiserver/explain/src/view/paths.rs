@@ -99,7 +99,7 @@ async fn probe_members(cluster: &Cluster, agents: &[Agent]) -> Vec<Path> {
     paths.iter().map(|path| Path { from: name(&path.from), to: name(&path.to), ..path.clone() }).collect()
 }
 
-/// The kernel accepts the connection, so neither a busy agent nor one of an earlier release looks like a closed port.
+/// The kernel accepts the connection, so a busy agent does not look like a closed port.
 async fn connect(from: &str, Agent { node, address, port }: Agent) -> Path {
     let outcome = timeout(TIMEOUT, TcpStream::connect((address.as_str(), port))).await;
     let is_refused = matches!(&outcome, Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused);

@@ -107,7 +107,7 @@ impl<'a> Sources<'a> {
         windows.entry(minutes).or_insert_with(read).clone()
     }
 
-    /// Returns `None` if the node's agent has not responded, as one of an earlier release does not.
+    /// Returns `None` if the node's agent has not responded.
     pub fn findings(&self, node: &str) -> Option<&[Finding]> {
         self.known.findings.get_or_init(|| self.ask.agents()).get(node).map(Vec::as_slice)
     }

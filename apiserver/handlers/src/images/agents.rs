@@ -64,9 +64,6 @@ pub async fn send(
     let outcome = tokio::time::timeout(timeout, exchange(cluster, node, route, body)).await;
     let why = match outcome.unwrap_or_else(|_| Err("it does not respond".into())) {
         Ok((StatusCode::OK, reply)) => return Ok(reply),
-        Ok((StatusCode::METHOD_NOT_ALLOWED, _)) => {
-            "it runs an earlier release; type `keelson upgrade` there".to_owned()
-        }
         Ok((_, reply)) => String::from_utf8_lossy(&reply).into_owned(),
         Err(error) => return Err(StatusError::service_unavailable(format!("node {node}: {error}"))),
     };

@@ -10,7 +10,7 @@ use futures::{StreamExt as _, TryStreamExt as _};
 use k8s_openapi::api::core::v1::Node;
 use keelson_cli::output::size;
 use keelson_cli::{Error, Result, in_time, say};
-use keelson_copier::{ARGUMENT, Fill, Inspection, Job, Message, PathInspection, Reply, Response, frame};
+use keelson_copier::{ARGUMENT, Fill, Inspection, Job, Message, PathInspection, Response, frame};
 use keelson_supervisor::cluster::Layout;
 use keelson_supervisor::pki::Pairs;
 use keelson_supervisor::{api, files, machine};
@@ -75,12 +75,9 @@ impl Agent {
         in_time(&what, CONNECT_TIMEOUT, connected).await.map(Agent)
     }
 
-    /// Asks the node about its copy of a volume. An agent of an earlier release tells only whether it has a copy.
+    /// Asks the node about its copy of a volume.
     pub async fn inspect(&self, volume: &str, fill: Fill) -> Result<Inspection> {
-        Ok(match self.run(volume, &Job::Has { name: volume.to_owned(), inspect: Some(fill) }, &mut []).await? {
-            Reply::Earlier(has_copy) => Inspection { has_copy, ..Inspection::default() },
-            Reply::Full(inspection) => inspection,
-        })
+        self.run(volume, &Job::Has { name: volume.to_owned(), inspect: Some(fill) }, &mut []).await
     }
 
     /// Asks the node what it has at the path of a hand-made volume. The node must have [`keelson_copier::COPIES_PATHS`].
@@ -110,9 +107,6 @@ impl Agent {
         let what = "start a copier on the node";
         let called = async { Result::<_>::Ok(VolumesClient::new(self.0.clone()).copy(pieces).await) };
         let incoming = in_time(what, CONNECT_TIMEOUT * 3, called).await?.map_err(|status| match status.code() {
-            tonic::Code::Unimplemented => {
-                Error::tried(what, "it runs an earlier release; type `keelson upgrade` there").into()
-            }
             tonic::Code::Unavailable => Failure::Interrupted(Error::tried(what, status.message())),
             _ => Error::tried(what, status.message()).into(),
         });

@@ -48,7 +48,6 @@ pub(super) async fn take(
     series: &Series,
     tag: &str,
 ) -> Result<Vec<SavedImage>> {
-    // An API server of an earlier release understands this request too.
     let maps = api::client(layout)?.namespaced::<ConfigMap>(catalog::NAMESPACE);
     if in_time("list the pushed images", API_TIMEOUT, maps.find(catalog::NAME)).await?.is_none() {
         return Ok(Vec::new());

@@ -37,11 +37,10 @@ pub struct UndeleteOptions {
 #[serde(rename_all = "camelCase")]
 pub struct Deleted {
     time: String,
-    /// The last one that had the object. An earlier release does not say.
+    /// The last one that had the object.
     revision: Option<i64>,
     pub object: Value,
     contents: Vec<Content>,
-    /// An earlier release does not say.
     #[serde(default)]
     dependents: Vec<Content>,
     is_partial: bool,

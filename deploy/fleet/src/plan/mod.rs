@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use keelson_config::shared::OptOut;
-use keelson_formats::release::Release;
+use keelson_process::release::Release;
 use serde::{Deserialize, Serialize};
 
 use crate::machines::{GRACE, Machine};

@@ -17,10 +17,6 @@ pub async fn check(layout: &Layout, cluster: &Cluster, facts: &Facts) -> Result<
         let output = tokio::process::Command::new(&server.binary).args(arguments).current_dir("/").output().await;
         output.map_err(|error| Error::file("run", &server.binary, error))
     };
-    // `--binaries` may name an earlier release.
-    if !String::from_utf8_lossy(&run(&["--help".to_owned()]).await?.stdout).contains(FLAG) {
-        return Ok(());
-    }
     let members = cluster.joined.iter().flat_map(|joined| joined.members.iter().flatten());
     let urls: Vec<&str> = members.map(|member| member.client_url.as_str()).collect();
     let mut arguments = server.arguments.clone();

@@ -9,7 +9,7 @@ use keelson_client::informer::Snapshot;
 use keelson_routing::backend_tls::CaSource;
 use keelson_routing::meta::{Meta, annotation};
 use keelson_routing::middleware::Authority;
-use keelson_routing::published::{ALL_RESOURCES_KEY, LATER_RESOURCES, SOURCE, STATE_KEY, STATE_SECRET, State};
+use keelson_routing::published::{SOURCE, STATE_KEY, STATE_SECRET, State};
 use keelson_routing::{cached, certificate};
 use rustls::sign::CertifiedKey;
 use serde::Deserialize;
@@ -43,11 +43,8 @@ impl From<Secret> for Published {
         let source = annotation(&metadata, SOURCE).and_then(|source| source.split_once('/'));
         let pair = get("tls.crt").zip(get("tls.key"));
         let meta = Meta::from(&metadata);
-        let mut state: Option<State> =
+        let state: Option<State> =
             get(STATE_KEY).filter(|_| *meta.key.name == *STATE_SECRET).and_then(|it| serde_json::from_slice(it).ok());
-        if let Some(state) = state.as_mut().filter(|_| get(ALL_RESOURCES_KEY).is_none()) {
-            state.versions.retain(|resource, _| !LATER_RESOURCES.contains(&resource.as_str()));
-        }
         let reservations = get(reservations::KEY).and_then(|it| serde_json::from_slice(it).ok());
         Published {
             source: source.map(|(namespace, name)| ObjectKey::new(namespace, name)),

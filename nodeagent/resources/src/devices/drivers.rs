@@ -105,8 +105,6 @@ impl Devices {
             }
             match self.remove_slices_except(&present).await {
                 Ok(()) => drop(drivers.changed().await),
-                // An API server of an earlier release.
-                Err(error) if error.is_forbidden() && present.is_empty() => drop(drivers.changed().await),
                 Err(error) => tracing::warn!(%error, "cannot remove the ResourceSlices of DRA drivers that have gone"),
             }
         }

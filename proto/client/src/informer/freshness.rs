@@ -22,15 +22,6 @@ const IDLE_TIMEOUT: Duration = Duration::from_millis(250);
 /// How many deletions are tracked individually. Beyond that, the wait asks the server for its current revision instead.
 const MAX_REMOVED: usize = 1_024;
 
-/// The resources that API servers of earlier releases lack, and that components can do without during an upgrade.
-const OPTIONAL: [(&str, &str); 2] =
-    [("storagemigration.k8s.io", "storageversionmigrations"), ("resource.k8s.io", "devicetaintrules")];
-
-/// Returns true if the error is how an earlier API server responds to an optional resource. Its roles do not name that either.
-pub(super) fn is_not_served_yet(target: &wire::Target, error: &Error) -> bool {
-    (error.is_not_found() || error.is_forbidden()) && OPTIONAL.contains(&(&*target.group, &*target.resource))
-}
-
 /// The revision that a reflector has reached, and a signal by which waiters ask it for a bookmark.
 #[derive(Default)]
 pub(super) struct Progress {
@@ -75,10 +66,7 @@ impl Freshness {
         let options = wire::Options { limit: 1, ..wire::Options::default() };
         let target = self.target.clone();
         let list = Call { verb: Verb::List, target, options, body: bytes::Bytes::new(), content_type: "" };
-        let list: Response = match self.client.call(list).await {
-            Err(error) if is_not_served_yet(&self.target, &error) => return Ok(()),
-            response => crate::watch::object(&response?)?,
-        };
+        let list: Response = crate::watch::object(&self.client.call(list).await?)?;
         let revision = list.metadata.resource_version.parse().unwrap_or_default();
         if *self.progress.revision.borrow() < revision {
             self.progress.bookmark_wanted.notify_one();

@@ -13,7 +13,7 @@ use rand::RngExt;
 use tokio::sync::watch;
 
 use super::cache::{Cache, Change, Objects};
-use super::freshness::{Progress, is_not_served_yet};
+use super::freshness::Progress;
 use super::held::{Held, hold};
 use super::saved::Saved;
 use super::unreadable::{Identity, Unreadable};
@@ -24,8 +24,7 @@ use crate::{Cached, Client, Error, ObjectKey, WatchEvent, WatchOptions};
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(5));
 /// A stream that delivers nothing for this long, not even a bookmark, is considered dead.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(300);
-/// The timeout of a watch that is opened to get a bookmark. Such a short watch gets one as soon as it has caught up, or
-/// at its end from servers of earlier releases.
+/// The timeout of a watch that is opened to get a bookmark. Such a short watch gets one as soon as it has caught up.
 const BOOKMARK_WATCH_TIMEOUT: Duration = Duration::from_secs(1);
 /// A stream's receive buffer keeps the size of its largest message. After a larger one than this, the watch is opened again at its next
 /// bookmark, which frees the buffer. A process may have hundreds of watches.
@@ -187,11 +186,6 @@ impl Reflector {
                 Ending::Expired => {
                     tracing::info!(resource = self.resource(), "watch expired, reading the present state again");
                     position = Position::Start;
-                }
-                Ending::Failed(error) if is_not_served_yet(&self.target, &error) => {
-                    if !self.synced.send_replace(true) {
-                        tracing::warn!(resource = self.resource(), %error, "going on without a resource until it is served");
-                    }
                 }
                 Ending::Failed(error) => {
                     tracing::warn!(resource = self.resource(), %error, "watch failed, trying again");

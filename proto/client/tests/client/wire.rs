@@ -11,7 +11,6 @@ use bytes::Bytes;
 use k8s_openapi::api::core::v1::ConfigMap;
 use keelson_client::events::EventRecorder;
 use keelson_client::informer::{Event, Informer, InformerOptions};
-use keelson_client::newer::DeviceTaintRule;
 use keelson_client::{
     Client, ClientOptions, LeaderGuard, ListOptions, PartialObject, Resource, WatchOptions, reference,
 };
@@ -263,26 +262,6 @@ async fn an_unreadable_object_is_reported_and_not_taken_for_absent() {
     }
     let event: Value = serde_json::from_slice(&script.calls.lock().unwrap()[0].body).unwrap();
     assert_eq!((&event["reason"], &event["involvedObject"]["name"]), (&json!("Unreadable"), &json!("a")));
-}
-
-#[tokio::test]
-async fn an_optional_resource_is_empty_until_a_server_has_it() {
-    for (code, reason) in [(404, "NotFound"), (403, "Forbidden")] {
-        let (sender, mut watches) = mpsc::unbounded_channel();
-        let script = Script { watches: Some(sender), ..Script::default() };
-        let failure = json!({"apiVersion": "v1", "kind": "Status", "code": code, "reason": reason});
-        script.responses.lock().unwrap().push_back(response_with(code, failure.clone()));
-        let (client, shutdown) = (client(&[format!("http://{}", serve(script).await)]), Shutdown::new());
-        let rules: Informer<DeviceTaintRule> = Informer::start(&client, InformerOptions::default(), &shutdown);
-        watches.recv().await.unwrap().1.send(response(vec![(Type::Error, failure)])).await.unwrap();
-        assert!(rules.synced().await);
-        rules.freshness().catch_up().await.unwrap();
-
-        let mut changes = rules.subscribe();
-        let listed = vec![(Type::Added, json!({"metadata": {"name": "a"}})), bookmark("1", true)];
-        watches.recv().await.unwrap().1.send(response(listed)).await.unwrap();
-        assert!(changes.next().await.is_some() && rules.get("", "a").is_some());
-    }
 }
 
 #[tokio::test]

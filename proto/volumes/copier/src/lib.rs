@@ -22,7 +22,7 @@ use keelson_volume::lineage::Lineage;
 use serde::{Deserialize, Serialize};
 
 pub use paths::{AWAITED, COPIES_PATHS, Occupancy, PathInspection};
-pub use restores::{Damage, Fill, Inspection, Reply, RestoreOptions, Restored, Size, Survey};
+pub use restores::{Damage, Fill, Inspection, RestoreOptions, Restored, Size, Survey};
 
 /// The first argument of `nodeagent` that makes it a copier. The second is the folder that has the volumes.
 pub const ARGUMENT: &str = "copy-volumes";

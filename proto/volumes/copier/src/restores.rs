@@ -97,11 +97,3 @@ impl Damage {
         self.listed.iter().cloned().chain((unlisted > 0).then(|| format!("and {unlisted} more"))).collect()
     }
 }
-
-/// The result of a job whose last argument is ignored by copiers of earlier releases, which respond with a boolean.
-#[derive(Deserialize)]
-#[serde(untagged)]
-pub enum Reply<T> {
-    Earlier(bool),
-    Full(T),
-}

@@ -10,7 +10,7 @@ use keelson_cli::{Error, Result, in_time, retry, say};
 use keelson_client::local_volumes::{is_shared, shape, state_of};
 use keelson_client::storage::{claim_of, class_of_claim, volume_name};
 use keelson_client::{Client, ListOptions, Patch, annotation, reference};
-use keelson_copier::{Job, Reply, RestoreOptions, Restored, Size};
+use keelson_copier::{Job, RestoreOptions, Restored, Size};
 use keelson_objects::storage::backups::RESTORING;
 use keelson_objects::storage::kept::{self, OWNER};
 use keelson_supervisor::api;
@@ -145,10 +145,7 @@ impl<'a> Target<'a> {
         let job =
             Job::Restore { key, snapshot, path: String::new(), name, image: shape(volume), options: Some(options) };
         let repository = Repository::new(self.objects, &record.repository, Rights::Read);
-        let restored = match agent.run(&title, &job, &mut [repository]).await? {
-            Reply::Earlier(is_new) => Restored { is_new, ..Restored::default() },
-            Reply::Full(restored) => restored,
-        };
+        let restored: Restored = agent.run(&title, &job, &mut [repository]).await?;
         for id in &restored.set_aside {
             say!("{title}: {node} had a copy from an earlier time, which is kept as the retired copy {id}");
         }

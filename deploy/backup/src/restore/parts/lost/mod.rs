@@ -222,8 +222,7 @@ async fn write(
     target.set_restoring(name, true).await?;
     let error = match target.fill(agent, volume, record, options).await {
         Ok(false) if found.has_copy => {
-            Error::new("the node has a copy that may be outdated, and runs an earlier release")
-                .hint("type `keelson upgrade` there")
+            Error::new("the node has kept a copy that may be outdated").hint("see `keelson volumes`")
         }
         Err(error) => error,
         Ok(_) => {
