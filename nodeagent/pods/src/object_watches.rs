@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Weak};
 
+use k8s_openapi::api::certificates::v1::{ClusterTrustBundle, PodCertificateRequest};
 use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Secret};
 use keelson_client::informer::{Informer, InformerOptions};
-use keelson_client::newer::{ClusterTrustBundle, PodCertificateRequest};
 use keelson_client::{Client, Object};
 use keelson_process::Shutdown;
 use parking_lot::Mutex;

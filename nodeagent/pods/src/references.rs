@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use k8s_openapi::api::certificates::v1::ClusterTrustBundle;
 use k8s_openapi::api::core::v1::{ClusterTrustBundleProjection, ConfigMap, PersistentVolumeClaim, Pod, Secret};
 use keelson_client::informer::Informer;
-use keelson_client::newer::ClusterTrustBundle;
 use keelson_client::offline::Folder;
 use keelson_client::{Object, ObjectKey};
 use nodeagent_host::redaction::Redaction;

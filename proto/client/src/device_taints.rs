@@ -1,8 +1,6 @@
 //! Taints of devices (KEP-5055): the rules that the scheduler and the controllers have to agree about.
 
-use k8s_openapi::api::resource::v1::{DeviceTaint, DeviceToleration};
-
-use crate::newer::DeviceTaintRule;
+use k8s_openapi::api::resource::v1::{DeviceTaint, DeviceTaintRule, DeviceToleration};
 
 /// Returns true if the rule taints this device. An empty selector selects all devices, and a missing one selects none.
 pub fn selects(rule: &DeviceTaintRule, driver: &str, pool: &str, device: &str) -> bool {

@@ -25,7 +25,6 @@ pub mod labels;
 pub mod leader;
 pub mod local_volumes;
 mod metrics;
-pub mod newer;
 pub mod nodes;
 mod object;
 pub mod offline;

@@ -7,9 +7,8 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use k8s_openapi::api::resource::v1::{AllocationResult, DeviceClass, ResourceClaim};
+use k8s_openapi::api::resource::v1::{AllocationResult, DeviceClass, DeviceTaintRule, ResourceClaim};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Text;
-use keelson_client::newer::DeviceTaintRule;
 use keelson_client::{Cached, ObjectKey, is_later};
 use keelson_objects::quantity::Quantity;
 use tokio::time::Instant;

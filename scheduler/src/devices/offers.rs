@@ -4,9 +4,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::NodeSelector;
-use k8s_openapi::api::resource::v1::{Device, DeviceAttribute, DeviceTaint};
+use k8s_openapi::api::resource::v1::{Device, DeviceAttribute, DeviceTaint, DeviceTaintRule};
 use keelson_client::device_taints::selects;
-use keelson_client::newer::DeviceTaintRule;
 use keelson_objects::quantity::Quantity;
 
 use crate::cluster::{Devices, NodeInfo, Pool, PoolState, Slice, Usage, amount};

@@ -4,9 +4,8 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
-use k8s_openapi::api::resource::v1::{DeviceClass, ResourceClaim, ResourceSlice};
+use k8s_openapi::api::resource::v1::{DeviceClass, DeviceTaintRule, ResourceClaim, ResourceSlice};
 use keelson_client::informer::{Informer, InformerOptions};
-use keelson_client::newer::DeviceTaintRule;
 use keelson_client::{Cached, Client, ObjectKey};
 use keelson_process::Shutdown;
 use tokio::time::Instant;

@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use k8s_openapi::api::certificates::v1beta1::ClusterTrustBundleSpec;
+use k8s_openapi::api::certificates::v1::{ClusterTrustBundle, ClusterTrustBundleSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use keelson_client::newer::ClusterTrustBundle;
 use keelson_client::{Api, DeleteOptions, Error, ListOptions};
 use sha2::{Digest, Sha256};
 use tokio::sync::watch;
@@ -12,7 +11,7 @@ use tokio::sync::watch;
 use crate::objects::meta;
 
 const SIGNER: &str = "kubernetes.io/kube-apiserver-serving";
-/// The bundle is polled, because an informer would hold up all controllers while an earlier API server does not serve the kind.
+/// A bundle that somebody has changed or deleted is written again after this.
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -44,7 +43,7 @@ async fn publish(api: &Api<ClusterTrustBundle>, ca: String) -> Result<(), Error>
         Some(current) => drop(api.update(&name, &ClusterTrustBundle { spec, ..current }).await?),
         None => {
             let metadata = ObjectMeta { name: Some(name), ..Default::default() };
-            api.create(&ClusterTrustBundle { spec, ..ClusterTrustBundle::new(metadata) }).await?;
+            api.create(&ClusterTrustBundle { metadata, spec }).await?;
         }
     }
     for other in others {

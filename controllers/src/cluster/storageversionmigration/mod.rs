@@ -10,8 +10,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::storagemigration::v1::StorageVersionMigration;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use keelson_client::informer::{Event, Informer, InformerOptions};
-use keelson_client::newer::StorageVersionMigration;
 use keelson_client::{Api, Client, ObjectKey, Patch, key_of};
 use serde_json::{Value, json};
 use tokio::sync::Mutex;
@@ -76,7 +77,7 @@ impl Reconciler for Migrator {
         let known = under_way.remove(key);
         let open = self.migrations.get_key(key).filter(|it| !holds(it, "Succeeded") && !holds(it, "Failed"));
         let Some(migration) = open else { return Ok(None) };
-        let resource = &migration.spec.resource;
+        let resource = &migration.spec.clone().unwrap_or_default().resource;
         let name = format!("{}.{}", resource.resource, resource.group).trim_end_matches('.').to_owned();
         let definition = self.definitions.find(&name).await?;
         let (migration_uid, revision) =
@@ -154,8 +155,7 @@ impl Migrator {
     ) -> Result<(), Error> {
         let message = &message[..message.floor_char_boundary(MAX_MESSAGE_BYTES)];
         let condition = |name: &str, status: &str, reason: &str| {
-            let before =
-                migration.status.conditions.iter().flatten().find(|it| it.type_ == name && it.status == status);
+            let before = conditions_of(migration).find(|it| it.type_ == name && it.status == status);
             let since =
                 before.map_or_else(|| meta::time(Timestamp::now()), |before| before.last_transition_time.clone());
             json!({"type": name, "status": status, "reason": reason, "message": message, "lastTransitionTime": since})
@@ -166,15 +166,20 @@ impl Migrator {
             Stage::Succeeded => vec![completed, condition("Succeeded", "True", "StorageVersionMigrationSucceeded")],
             Stage::Failed => vec![completed, condition("Failed", "True", "StorageVersionMigrationFailed")],
         };
-        let status = json!({"conditions": conditions, "resourceVersion": migration.status.resource_version.as_deref().or(listed_at)});
+        let recorded = migration.status.as_ref().and_then(|status| status.resource_version.as_deref());
+        let status = json!({"conditions": conditions, "resourceVersion": recorded.or(listed_at)});
         let patch = Patch::Strategic(json!({"metadata": {"uid": migration.metadata.uid}, "status": status}));
         self.client.all::<StorageVersionMigration>().patch_status(meta::name(&migration.metadata), &patch).await?;
         Ok(())
     }
 }
 
+fn conditions_of(migration: &StorageVersionMigration) -> impl Iterator<Item = &Condition> {
+    migration.status.iter().flat_map(|status| &status.conditions).flatten()
+}
+
 fn holds(migration: &StorageVersionMigration, name: &str) -> bool {
-    migration.status.conditions.iter().flatten().any(|condition| condition.type_ == name && condition.status == "True")
+    conditions_of(migration).any(|condition| condition.type_ == name && condition.status == "True")
 }
 
 /// Returns true if validation or admission has rejected the write, so that another attempt would end in the same way.

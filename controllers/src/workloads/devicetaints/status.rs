@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use keelson_client::newer::DeviceTaintRule;
+use k8s_openapi::api::resource::v1::DeviceTaintRule;
 use keelson_client::{Cached, Client, ObjectKey, Patch};
 use serde_json::json;
 
@@ -31,7 +31,12 @@ impl Reconciler for Reporter {
             self.view.evicted.lock().retain(|uid, _| rules.values().any(|rule| rule.uid() == uid));
             return Ok(None);
         };
-        let shown = rule.status.conditions.iter().flatten().find(|condition| condition.type_ == CONDITION);
+        let shown = rule
+            .status
+            .iter()
+            .flat_map(|status| &status.conditions)
+            .flatten()
+            .find(|condition| condition.type_ == CONDITION);
         let shown = shown.filter(|condition| condition.observed_generation == rule.metadata.generation);
         if shown.is_some() && rule.spec.taint.effect == NO_EFFECT {
             return Ok(None);

@@ -4,10 +4,11 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use jiff::Timestamp;
-use k8s_openapi::api::resource::v1::{DeviceRequestAllocationResult, DeviceTaint, ResourceClaim, ResourceSlice};
+use k8s_openapi::api::resource::v1::{
+    DeviceRequestAllocationResult, DeviceTaint, DeviceTaintRule, ResourceClaim, ResourceSlice,
+};
 use keelson_client::device_taints::selects;
 use keelson_client::informer::Informer;
-use keelson_client::newer::DeviceTaintRule;
 use keelson_client::resource_claims::{consumers, is_reserved_for};
 use keelson_client::{Cached, ObjectKey};
 use parking_lot::Mutex;

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use k8s_openapi::api::certificates::v1::ClusterTrustBundle;
 use k8s_openapi::api::core::v1::ClusterTrustBundleProjection;
 use keelson_client::labels;
-use keelson_client::newer::ClusterTrustBundle;
 use pem::{EncodeConfig, LineEnding};
 
 use crate::environment::ConfigError;

@@ -1,6 +1,5 @@
 //! Generates the key of a pod's certificate.
 
-use base64::{Engine, engine::general_purpose::STANDARD};
 use rcgen::{CertificateParams, DistinguishedName, KeyPair, RsaKeySize};
 use tokio::sync::Semaphore;
 
@@ -10,8 +9,8 @@ static RSA_GENERATION: Semaphore = Semaphore::const_new(1);
 pub struct Key {
     /// The private key in PKCS #8.
     pub pem: String,
-    /// An empty PKCS #10 request in base64, which proves that its sender has the key.
-    pub stub: String,
+    /// An empty PKCS #10 request in DER, which proves that its sender has the key.
+    pub stub: Vec<u8>,
 }
 
 pub async fn generate(key_type: String) -> Result<Key, String> {
@@ -39,5 +38,5 @@ fn generate_blocking(key_type: &str) -> Result<Key, rcgen::Error> {
     };
     let mut parameters = CertificateParams::default();
     parameters.distinguished_name = DistinguishedName::new();
-    Ok(Key { pem: pair.serialize_pem(), stub: STANDARD.encode(parameters.serialize_request(&pair)?.der()) })
+    Ok(Key { pem: pair.serialize_pem(), stub: parameters.serialize_request(&pair)?.der().to_vec() })
 }

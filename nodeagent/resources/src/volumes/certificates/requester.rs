@@ -4,14 +4,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use k8s_openapi::api::certificates::v1beta1::PodCertificateRequestStatus;
+use k8s_openapi::ByteString;
+use k8s_openapi::api::certificates::v1::{
+    PodCertificateRequest, PodCertificateRequestSpec, PodCertificateRequestStatus,
+};
 use k8s_openapi::api::core::v1::{Node, Pod, PodCertificateProjection, ServiceAccount};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use keelson_client::informer::Informer;
-use keelson_client::newer::PodCertificateRequest;
 use keelson_client::{Client, key_of};
 use keelson_process::Backoff;
-use serde_json::json;
 
 use super::keys;
 use crate::events::PodEvents;
@@ -113,7 +114,7 @@ impl Requester {
     async fn create(
         &self,
         source: &PodCertificateProjection,
-        stub: &str,
+        stub: &[u8],
     ) -> Result<PodCertificateRequest, keelson_client::Error> {
         let (namespace, name, uid) = (spec::namespace(&self.pod), spec::name(&self.pod), spec::uid(&self.pod));
         let account = spec::spec(&self.pod).service_account_name.as_deref().unwrap_or("default");
@@ -131,19 +132,19 @@ impl Requester {
             owner_references: Some(vec![owner]),
             ..Default::default()
         };
-        let spec = json!({
-            "signerName": source.signer_name,
-            "podName": name, "podUID": uid,
-            "serviceAccountName": account.name, "serviceAccountUID": account.uid,
-            "nodeName": node.name, "nodeUID": node.uid,
-            "maxExpirationSeconds": source.max_expiration_seconds,
-            "stubPKCS10Request": stub,
-            "unverifiedUserAnnotations": source.user_annotations,
-        });
-        self.client
-            .namespaced(namespace)
-            .create(&PodCertificateRequest { spec, ..PodCertificateRequest::new(metadata) })
-            .await
+        let spec = PodCertificateRequestSpec {
+            signer_name: source.signer_name.clone(),
+            pod_name: name.into(),
+            pod_uid: uid.into(),
+            service_account_name: account.name.unwrap_or_default(),
+            service_account_uid: account.uid.unwrap_or_default(),
+            node_name: node.name.unwrap_or_default(),
+            node_uid: node.uid.unwrap_or_default(),
+            max_expiration_seconds: source.max_expiration_seconds,
+            stub_pkc_s10_request: ByteString(stub.to_vec()),
+            unverified_user_annotations: source.user_annotations.clone(),
+        };
+        self.client.namespaced(namespace).create(&PodCertificateRequest { metadata, spec, status: None }).await
     }
 
     /// Waits for the signer's response. Returns `None` if the request is deleted first.
@@ -160,8 +161,8 @@ impl Requester {
             // Another request of the same name would have a certificate for another key.
             let current =
                 requests.get_key(&key_of(&request.metadata)).filter(|it| it.metadata.uid == request.metadata.uid)?;
-            if current.status.conditions.is_some() {
-                return Some(current.status.clone());
+            if let Some(status) = current.status.as_ref().filter(|status| status.conditions.is_some()) {
+                return Some(status.clone());
             }
         }
     }
