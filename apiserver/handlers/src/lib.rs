@@ -16,6 +16,7 @@ pub mod streams;
 pub mod subresources;
 
 use apiserver_core::{
-    authentication, authorization, cache, cluster, reach, registry, request, request_info, settings, user,
+    authentication, authorization, cache, cluster, connection, reach, registry, request, request_info, response,
+    settings, user,
 };
 use apiserver_validation::{self as validation, conditions, fields};

@@ -163,7 +163,7 @@ fn every_dependency_is_declared_once_in_the_workspace() {
     }
 }
 
-/// A feature of actix-web or actix-http would bring it back, and with it RUSTSEC-2026-0258.
+/// h2 0.3 has the vulnerability RUSTSEC-2026-0258.
 #[test]
 fn nothing_depends_on_the_old_h2() {
     let lock = std::fs::read_to_string(top().join("Cargo.lock")).expect("the lock file");

@@ -12,7 +12,9 @@ use serde_json::Value;
 use super::{Context, Text, Verb};
 use crate::{
     cluster::Cluster,
+    connection::{HttpRequest, Payload},
     request::{Reply, Request},
+    response::Response,
 };
 
 #[derive(Clone)]
@@ -66,15 +68,15 @@ pub trait Exchange: Send + Sync + 'static {
 pub trait Connect: 'static + Send + Sync {
     /// Responds to the HTTP request itself. An `Err` becomes a Status body.
     ///
-    /// The REST listener converts from and to these types. After a response with the status 101, `payload` is what the client
+    /// After a response with the status 101, `payload` is what the client
     /// sends, and the response's body goes to the client as it is.
     async fn connect(
         &self,
         cluster: &Cluster,
         request: Request,
-        http: actix_web::HttpRequest,
-        payload: actix_web::web::Payload,
-    ) -> Result<actix_web::HttpResponse, StatusError>;
+        http: HttpRequest,
+        payload: Payload,
+    ) -> Result<Response, StatusError>;
 }
 
 impl Subresource {

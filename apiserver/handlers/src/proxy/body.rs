@@ -1,14 +1,13 @@
-//! Bodies on their way through: a request's, which stays on its thread, and a response's.
+//! A request's body on its way to the next server. It is read on the thread of its connection.
 
-use actix_web::web::Payload;
-use bytes::Bytes;
-use futures::{Stream, StreamExt};
+use futures::StreamExt;
 use http_body_util::{BodyExt, StreamBody};
-use hyper::body::{Frame, Incoming};
+use hyper::body::Frame;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
+use crate::connection::Payload;
 use crate::reach::Body;
 
 /// Pieces under way; then the sender waits.
@@ -17,9 +16,9 @@ const PIECES: usize = 8;
 /// The request's body, read as fast as the next server takes it.
 pub fn onward(mut payload: Payload) -> Body {
     let (sender, pieces) = mpsc::channel(PIECES);
-    actix_web::rt::spawn(async move {
+    tokio::task::spawn_local(async move {
         while let Some(piece) = payload.next().await {
-            let piece = piece.map(Frame::data).map_err(|error| error.to_string().into());
+            let piece = piece.map(Frame::data);
             let is_last = piece.is_err();
             if sender.send(piece).await.is_err() || is_last {
                 return;
@@ -27,11 +26,6 @@ pub fn onward(mut payload: Payload) -> Body {
         }
     });
     StreamBody::new(ReceiverStream::new(pieces)).boxed_unsync()
-}
-
-/// The response's body. One that breaks off breaks off for the client, too.
-pub fn back(body: Incoming) -> impl Stream<Item = Result<Bytes, hyper::Error>> {
-    body.into_data_stream()
 }
 
 /// What the client sends after an upgrade.

@@ -1,16 +1,18 @@
 //! One request handed on, and its response handed back.
 
-use actix_web::{HttpRequest, HttpResponse, HttpResponseBuilder, http::StatusCode, web::Payload};
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
-use http::{Method, Request, Response, header};
+use http::{HeaderValue, Method, Request, StatusCode, header};
+use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
 use keelson_objects::status::StatusError;
 use tokio_util::io::ReaderStream;
 
 use super::{body, headers, links::Location};
+use crate::connection::{HttpRequest, Payload};
 use crate::reach::{self, Client, Destination};
+use crate::response::{self, Body, Build, Response};
 use crate::streams::websocket;
 
 /// A page up to this size has its links mended.
@@ -36,12 +38,11 @@ pub struct Target {
 ///
 /// # Errors
 /// It cannot be reached.
-pub async fn forward(http: &HttpRequest, payload: Payload, target: Target) -> Result<HttpResponse, StatusError> {
+pub async fn forward(http: &HttpRequest, payload: Payload, target: Target) -> Result<Response, StatusError> {
     let is_upgrade = websocket::is_wanted(http);
-    let has_body = ["content-length", "transfer-encoding"].iter().any(|name| http.headers().contains_key(*name));
-    let mut onward = headers::onward(http.headers(), is_upgrade);
+    let mut onward = headers::onward(&http.headers, is_upgrade);
     headers::tell(&mut onward, &target.headers);
-    if let Some(peer) = http.peer_addr() {
+    if let Some(peer) = http.client {
         headers::add_forwarded_for(&mut onward, &peer.ip().to_string());
     }
     headers::set(&mut onward, "host", &target.host);
@@ -52,86 +53,82 @@ pub async fn forward(http: &HttpRequest, payload: Payload, target: Target) -> Re
     }
 
     let mut rest = Some(payload);
-    let body = match rest.take_if(|_| has_body && !is_upgrade) {
+    let body = match rest.take_if(|_| http.has_body && !is_upgrade) {
         Some(payload) => body::onward(payload),
         None => reach::body(Bytes::new()),
     };
-    let method = Method::from_bytes(http.method().as_str().as_bytes()).map_err(StatusError::internal)?;
     let uri = target.destination.uri(&target.path).map_err(|error| StatusError::bad_request(error.to_string()))?;
     let mut request = Request::new(body);
-    (*request.method_mut(), *request.uri_mut(), *request.headers_mut()) = (method, uri, onward);
+    (*request.method_mut(), *request.uri_mut(), *request.headers_mut()) = (http.method.clone(), uri, onward);
     let response = target.client.send(request).await.map_err(|error| {
         StatusError::service_unavailable(format!("error trying to reach service: {}", reach::in_words(&error)))
     })?;
-    if response.status() == http::StatusCode::SWITCHING_PROTOCOLS {
+    if response.status() == StatusCode::SWITCHING_PROTOCOLS {
         return upgrade(response, rest).await;
     }
     respond(http, response, target).await
 }
 
-fn begin(response: &Response<Incoming>) -> HttpResponseBuilder {
-    let code = StatusCode::from_u16(response.status().as_u16()).unwrap_or(StatusCode::BAD_GATEWAY);
-    let mut builder = HttpResponse::build(code);
-    for header in headers::back(response.headers()) {
-        builder.append_header(header);
-    }
-    builder
-}
-
 async fn respond(
     http: &HttpRequest,
-    response: Response<Incoming>,
+    response: http::Response<Incoming>,
     target: Target,
-) -> Result<HttpResponse, StatusError> {
-    let location = response.headers().get(header::LOCATION).and_then(|value| value.to_str().ok()).map(str::to_owned);
-    if response.status().is_redirection() && location.is_some() && !target.may_redirect {
+) -> Result<Response, StatusError> {
+    let (head, body) = response.into_parts();
+    let mut headers = headers::back(head.headers);
+    let location = headers.get(header::LOCATION).and_then(|value| value.to_str().ok()).map(str::to_owned);
+    if head.status.is_redirection() && location.is_some() && !target.may_redirect {
         let why = "the backend attempted to redirect this request, which is not permitted";
-        return Ok(HttpResponse::BadGateway().body(why));
+        return Ok(response::text(StatusCode::BAD_GATEWAY, why));
     }
-    let mut builder = begin(&response);
-    let own_host = http.connection_info().host().to_owned();
-    let hosts = [target.host.as_str(), own_host.as_str()];
+    let hosts = [target.host.as_str(), http.host()];
     let at = target.prefix.as_deref().map(|prefix| Location { prefix, hosts: &hosts });
     if let (Some(at), Some(location)) = (&at, &location) {
-        builder.insert_header((actix_web::http::header::LOCATION, at.link(location)));
+        headers::set(&mut headers, "location", &at.link(location));
     }
-    let is_plain = !response.headers().contains_key(header::CONTENT_ENCODING);
-    let is_page = location.is_none() && is_plain && headers::is_html(response.headers());
-    let length = response.headers().get(header::CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
-    let mut pieces = body::back(response.into_body()).boxed();
-    if let Some(at) = at.filter(|_| is_page && http.method() != actix_web::http::Method::HEAD) {
-        let mut page = Vec::new();
-        while let Some(piece) = pieces.try_next().await.map_err(StatusError::internal)? {
-            page.extend_from_slice(&piece);
-            if page.len() > MAX_PAGE_BYTES {
-                if let Some(length) = length {
-                    builder.no_chunking(length);
-                }
-                return Ok(builder.streaming(stream::once(async { Ok(Bytes::from(page)) }).chain(pieces)));
-            }
+    // Without a type, a browser would guess one.
+    headers.entry(header::CONTENT_TYPE).or_insert(HeaderValue::from_static("application/octet-stream"));
+    let is_plain = !headers.contains_key(header::CONTENT_ENCODING);
+    let is_page = location.is_none() && is_plain && headers::is_html(&headers) && http.method != Method::HEAD;
+    let length = headers.get(header::CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
+    let pieces = body.into_data_stream().err_into().boxed_local();
+    let body = match at.filter(|_| is_page) {
+        Some(at) => page_with_links(pieces, length, &at).await?,
+        None => Body::Chunks(pieces, length),
+    };
+    if let Body::Whole(page) = &body {
+        headers.insert(header::CONTENT_LENGTH, page.len().into());
+    }
+    let mut response = Response::new(body);
+    (*response.status_mut(), *response.headers_mut()) = (head.status, headers);
+    Ok(response)
+}
+
+/// Rewrites the links of a page. One that is too large, or not UTF-8, passes as it is.
+async fn page_with_links(mut pieces: Payload, length: Option<u64>, at: &Location<'_>) -> Result<Body, StatusError> {
+    let mut page = Vec::new();
+    while let Some(piece) = pieces.try_next().await.map_err(StatusError::internal)? {
+        page.extend_from_slice(&piece);
+        if page.len() > MAX_PAGE_BYTES {
+            return Ok(Body::Chunks(stream::iter([Ok(page.into())]).chain(pieces).boxed_local(), length));
         }
-        let page = match String::from_utf8(page) {
-            Ok(page) => at.page(&page).into_bytes(),
-            Err(other) => other.into_bytes(),
-        };
-        builder.no_chunking(page.len() as u64);
-        return Ok(builder.streaming(stream::once(async { Ok::<_, hyper::Error>(Bytes::from(page)) })));
     }
-    if let Some(length) = length {
-        builder.no_chunking(length);
-    }
-    Ok(builder.streaming(pieces))
+    Ok(Body::Whole(match String::from_utf8(page) {
+        Ok(page) => at.page(&page).into(),
+        Err(other) => other.into_bytes().into(),
+    }))
 }
 
 /// From here on both sides speak whatever they have agreed on.
-async fn upgrade(mut response: Response<Incoming>, rest: Option<Payload>) -> Result<HttpResponse, StatusError> {
-    let mut builder = begin(&response);
-    let protocol = response.headers().get(header::UPGRADE).and_then(|value| value.to_str().ok()).map(str::to_owned);
-    let upgraded = hyper::upgrade::on(&mut response).await.map_err(StatusError::internal)?;
+async fn upgrade(mut theirs: http::Response<Incoming>, rest: Option<Payload>) -> Result<Response, StatusError> {
+    let upgraded = hyper::upgrade::on(&mut theirs).await.map_err(StatusError::internal)?;
     let (from, to) = tokio::io::split(TokioIo::new(upgraded));
     if let Some(payload) = rest {
-        actix_web::rt::spawn(body::copy(payload, to));
+        tokio::task::spawn_local(body::copy(payload, to));
     }
-    builder.upgrade(protocol.unwrap_or_default());
-    Ok(builder.streaming(ReaderStream::new(from)))
+    let mut response = response::with_status(theirs.status()).streaming(ReaderStream::new(from));
+    let protocol = theirs.headers().get(header::UPGRADE).cloned();
+    *response.headers_mut() = headers::back(theirs.into_parts().0.headers);
+    response.headers_mut().extend(protocol.map(|protocol| (header::UPGRADE, protocol)));
+    Ok(response)
 }

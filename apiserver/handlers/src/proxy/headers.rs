@@ -1,8 +1,7 @@
-//! Which headers pass, between the REST listener's HTTP types and the client's.
+//! Which headers pass between the client and the next server.
 
 use std::collections::HashSet;
 
-use actix_web::http::header as rest;
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 
 /// Of one connection only (RFC 9110, section 7.6.1).
@@ -20,7 +19,7 @@ const OF_CONNECTION: [&str; 8] = [
 const OF_SENDER: [&str; 4] = ["authorization", "host", "impersonate-", "x-remote-"];
 
 /// A request's headers as the next server gets them.
-pub fn onward(given: &rest::HeaderMap, is_upgrade: bool) -> HeaderMap {
+pub fn onward(given: &HeaderMap, is_upgrade: bool) -> HeaderMap {
     let named = connection_options(given);
     let mut headers = HeaderMap::with_capacity(given.len() + 4);
     for (name, value) in given {
@@ -30,27 +29,23 @@ pub fn onward(given: &rest::HeaderMap, is_upgrade: bool) -> HeaderMap {
         if (is_own && !is_kept) || OF_SENDER.iter().any(|prefix| text.starts_with(prefix)) {
             continue;
         }
-        let pair = (HeaderName::from_bytes(text.as_bytes()), HeaderValue::from_bytes(value.as_bytes()));
-        if let (Ok(name), Ok(value)) = pair {
-            headers.append(name, value);
-        }
+        headers.append(name, value.clone());
     }
     headers
 }
 
 /// Headers that `Connection` names belong to the connection, too.
-fn connection_options(given: &rest::HeaderMap) -> HashSet<String> {
-    let values = given.get_all(rest::CONNECTION).filter_map(|value| value.to_str().ok());
+fn connection_options(given: &HeaderMap) -> HashSet<String> {
+    let values = given.get_all(header::CONNECTION).into_iter().filter_map(|value| value.to_str().ok());
     values.flat_map(|value| value.split(',')).map(|name| name.trim().to_ascii_lowercase()).collect()
 }
 
 /// A response's headers as the client gets them.
-pub fn back(given: &HeaderMap) -> impl Iterator<Item = (rest::HeaderName, rest::HeaderValue)> {
-    let passing = given.iter().filter(|(name, _)| !OF_CONNECTION.contains(&name.as_str()));
-    passing.filter_map(|(name, value)| {
-        let name = rest::HeaderName::from_bytes(name.as_str().as_bytes()).ok()?;
-        Some((name, rest::HeaderValue::from_bytes(value.as_bytes()).ok()?))
-    })
+pub fn back(mut given: HeaderMap) -> HeaderMap {
+    for name in OF_CONNECTION {
+        given.remove(name);
+    }
+    given
 }
 
 /// Sets a header of this server's own making; what no header can hold is left out.
@@ -91,7 +86,7 @@ mod tests {
 
     #[test]
     fn only_what_is_meant_for_the_next_server_passes() {
-        let mut given = rest::HeaderMap::new();
+        let mut given = HeaderMap::new();
         for (name, value) in [
             ("accept", "a"),
             ("accept", "b"),
@@ -102,7 +97,7 @@ mod tests {
             ("x-remote-user", "root"),
             ("impersonate-user", "root"),
         ] {
-            given.append(rest::HeaderName::from_static(name), rest::HeaderValue::from_static(value));
+            given.append(HeaderName::from_static(name), HeaderValue::from_static(value));
         }
         let names = |headers: HeaderMap| -> Vec<String> { headers.keys().map(ToString::to_string).collect() };
         assert_eq!(names(onward(&given, false)), ["accept"]);

@@ -1,17 +1,19 @@
 //! The `proxy` subresource of Services, pods and nodes: `…/services/https:web:443/proxy/a/path`.
 
-use actix_web::{HttpRequest, HttpResponse, http::header, web::Payload};
 use async_trait::async_trait;
+use http::{StatusCode, header};
 use keelson_objects::status::{GroupResource, StatusError};
 use keelson_process::identity::Trust;
 use serde_json::Value;
 
 use super::forward::{Target, forward};
 use crate::cluster::Cluster;
+use crate::connection::{HttpRequest, Payload};
 use crate::fields::Fields;
 use crate::reach::{Access, Client, Destination, is_proxyable};
 use crate::registry::Connect;
 use crate::request::Request;
+use crate::response::{self, Build, Response};
 use crate::streams;
 
 pub struct OfService;
@@ -49,7 +51,7 @@ impl Connect for OfService {
         request: Request,
         http: HttpRequest,
         payload: Payload,
-    ) -> Result<HttpResponse, StatusError> {
+    ) -> Result<Response, StatusError> {
         let invalid = || StatusError::bad_request(format!("invalid service request {:?}", request.name));
         let asked = Asked::of(&request.name).ok_or_else(invalid)?;
         let port = Destination::pod_of_service(cluster, &request.namespace, asked.name, asked.port).await?;
@@ -65,7 +67,7 @@ impl Connect for OfPod {
         request: Request,
         http: HttpRequest,
         payload: Payload,
-    ) -> Result<HttpResponse, StatusError> {
+    ) -> Result<Response, StatusError> {
         let invalid = || StatusError::bad_request(format!("invalid pod request {:?}", request.name));
         let asked = Asked::of(&request.name).ok_or_else(invalid)?;
         let entry = cluster.find("", "pods", &request.namespace, asked.name).await?;
@@ -87,7 +89,7 @@ impl Connect for OfNode {
         request: Request,
         http: HttpRequest,
         payload: Payload,
-    ) -> Result<HttpResponse, StatusError> {
+    ) -> Result<Response, StatusError> {
         let invalid = || StatusError::bad_request(format!("invalid node request {:?}", request.name));
         let asked = Asked::of(&request.name).ok_or_else(invalid)?;
         let entry = cluster.find("", "nodes", "", asked.name).await?;
@@ -127,7 +129,7 @@ async fn pass(
     payload: Payload,
     destination: Destination,
     is_secure: bool,
-) -> Result<HttpResponse, StatusError> {
+) -> Result<Response, StatusError> {
     // Whoever may use the proxy says whom to believe; upstream does not ask for certificates either.
     let trust = Trust { ca: Vec::new(), anybody: true };
     let access = if is_secure { Access { server_name: "proxied.invalid".to_owned(), trust } } else { Access::PLAIN };
@@ -142,27 +144,26 @@ async fn pass_with(
     http: &HttpRequest,
     payload: Payload,
     destination: Destination,
-) -> Result<HttpResponse, StatusError> {
+) -> Result<Response, StatusError> {
     cluster.admit(request, &mut Value::Null).await?;
-    let own_path = http.uri().path();
+    let own_path = http.uri.path();
     let (prefix, path) = split(own_path, &request.namespace);
-    if path.is_empty() && matches!(http.method().as_str(), "GET" | "HEAD") {
+    if path.is_empty() && matches!(http.method.as_str(), "GET" | "HEAD") {
         // Relative links of a page at the root would lead elsewhere.
-        let query = http.uri().query().map(|query| format!("?{query}")).unwrap_or_default();
-        let location = (header::LOCATION, format!("{own_path}/{query}"));
-        return Ok(HttpResponse::MovedPermanently().insert_header(location).finish());
+        let query = http.uri.query().map(|query| format!("?{query}")).unwrap_or_default();
+        let moved = response::with_status(StatusCode::MOVED_PERMANENTLY);
+        return Ok(moved.header(header::LOCATION, format!("{own_path}/{query}")).bytes(""));
     }
-    let query = http.uri().query().map(|query| format!("?{query}")).unwrap_or_default();
+    let query = http.uri.query().map(|query| format!("?{query}")).unwrap_or_default();
     let path = if path.is_empty() { "/" } else { path };
-    let info = http.connection_info().clone();
     let target = Target {
         client,
         destination,
-        host: info.host().to_owned(),
+        host: http.host().to_owned(),
         path: format!("{path}{query}"),
         headers: vec![
             ("X-Forwarded-Uri".to_owned(), own_path.to_owned()),
-            ("X-Forwarded-Host".to_owned(), info.host().to_owned()),
+            ("X-Forwarded-Host".to_owned(), http.host().to_owned()),
             ("X-Forwarded-Proto".to_owned(), "https".to_owned()),
         ],
         prefix: Some(prefix.to_owned()),

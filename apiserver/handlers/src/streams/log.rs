@@ -1,12 +1,11 @@
 //! pods/log: a container's output as plain text, on request as it comes, and over a WebSocket for who asks for one.
 
-use actix_web::http::header;
-use actix_web::{HttpRequest, HttpResponse, web};
 use async_trait::async_trait;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
+use http::StatusCode;
 use keelson_objects::status::StatusError;
 use keelson_wire::node::{LogChunk, LogsRequest};
 
@@ -14,10 +13,12 @@ use super::messages::Content;
 use super::query::Query;
 use super::{container, target, websocket};
 use crate::cluster::Cluster;
+use crate::connection::{HttpRequest, Payload};
 use crate::fields::Fields;
 use crate::reach::agents;
 use crate::registry::Connect;
 use crate::request::Request;
+use crate::response::{self, Build, Response};
 use crate::validation::{Errors, Path};
 
 /// As in k8s.io/apimachinery's `wsstream`: the log's bytes, or text messages in base64.
@@ -32,16 +33,16 @@ impl Connect for Log {
         cluster: &Cluster,
         request: Request,
         http: HttpRequest,
-        payload: web::Payload,
-    ) -> Result<HttpResponse, StatusError> {
-        let query = Query::parse(http.query_string());
+        payload: Payload,
+    ) -> Result<Response, StatusError> {
+        let query = Query::parse(http.query());
         let options = options(&query, &request.name)?;
         let pod = target::pod(cluster, &request).await?;
         let container = container::choose(&pod, query.text("container"))?;
         let node = pod.sub("spec").text("nodeName");
         if node.is_empty() {
             // nothing has run yet, so there is nothing to show
-            return Ok(HttpResponse::NoContent().finish());
+            return Ok(response::with_status(StatusCode::NO_CONTENT).bytes(""));
         }
         let logs = LogsRequest {
             namespace: request.namespace.clone(),
@@ -64,10 +65,10 @@ impl Connect for Log {
             let (response, link) = websocket::link(&http, payload, protocol, Content::Stream)?;
             let in_base64 = protocol.starts_with("base64");
             let body = body.map_ok(move |data| if in_base64 { STANDARD.encode(&data).into() } else { data });
-            actix_web::rt::spawn(link.pour(body.boxed_local(), in_base64));
+            tokio::task::spawn_local(link.pour(body.boxed_local(), in_base64));
             return Ok(response);
         }
-        Ok(HttpResponse::Ok().insert_header((header::CONTENT_TYPE, "text/plain")).streaming(body))
+        Ok(response::ok().content_type("text/plain").streaming(body))
     }
 }
 

@@ -1,7 +1,7 @@
 //! What a WebSocket client sends (RFC 6455, section 5), as a pure part: bytes in, messages out.
 //!
-//! actix-ws checks the length of a frame only once it holds all of it, however long it is. Here a frame's head decides, and a long
-//! message is passed on in pieces as it comes, so a connection never holds much.
+//! tungstenite passes a message on only when it holds all of it. Here a long message is passed on in pieces as it comes, so a
+//! connection never holds much.
 
 use bytes::{Buf, Bytes, BytesMut};
 

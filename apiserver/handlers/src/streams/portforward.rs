@@ -5,7 +5,6 @@
 
 use std::collections::VecDeque;
 
-use actix_web::{HttpRequest, HttpResponse, web};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::LocalBoxStream;
@@ -25,10 +24,12 @@ use super::query::Query;
 use super::spdy;
 use super::{IN_FLIGHT, target, websocket};
 use crate::cluster::Cluster;
+use crate::connection::{HttpRequest, Payload};
 use crate::fields::Fields;
 use crate::reach::agents;
 use crate::registry::Connect;
 use crate::request::Request;
+use crate::response::Response;
 
 const TUNNEL: &str = "SPDY/3.1+portforward.k8s.io";
 const PROTOCOLS: &[&str] = &[TUNNEL, "v4.channel.k8s.io", ""];
@@ -44,11 +45,11 @@ impl Connect for PortForward {
         cluster: &Cluster,
         request: Request,
         http: HttpRequest,
-        payload: web::Payload,
-    ) -> Result<HttpResponse, StatusError> {
+        payload: Payload,
+    ) -> Result<Response, StatusError> {
         let is_spdy = spdy::is_wanted(&http) || websocket::offers(&http).contains(&TUNNEL);
         // Streams of SPDY name their own ports.
-        let ports = if is_spdy { Vec::new() } else { ports(&Query::parse(http.query_string()))? };
+        let ports = if is_spdy { Vec::new() } else { ports(&Query::parse(http.query()))? };
         target::admit(cluster, &request, json!({ "ports": ports })).await?;
         let pod = target::pod(cluster, &request).await?;
         let mut agent = agents::agent(cluster, agents::node_name(&pod)?).await?;
@@ -68,7 +69,7 @@ impl Connect for PortForward {
             let content = if is_spdy { Content::Stream } else { Content::Channels };
             websocket::link(&http, payload, websocket::negotiate(&http, PROTOCOLS)?, content)?
         };
-        actix_web::rt::spawn(async move {
+        tokio::task::spawn_local(async move {
             let (to_agent, inputs) = mpsc::channel(IN_FLIGHT);
             let first = PortForwardInput { connection: 0, input: Some(Input::Start(start)) };
             if to_agent.try_send(first).is_err() {

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use actix_web::{HttpRequest, HttpResponse, web};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::{self, LocalBoxStream};
@@ -23,10 +22,12 @@ use super::query::Query;
 use super::session::Dialect;
 use super::{IN_FLIGHT, container, session, spdy, target, websocket};
 use crate::cluster::Cluster;
+use crate::connection::{HttpRequest, Payload};
 use crate::fields::Fields;
 use crate::reach::agents;
 use crate::registry::Connect;
 use crate::request::Request;
+use crate::response::Response;
 
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(600);
 
@@ -40,9 +41,9 @@ impl Connect for Exec {
         cluster: &Cluster,
         request: Request,
         http: HttpRequest,
-        payload: web::Payload,
-    ) -> Result<HttpResponse, StatusError> {
-        let command: Vec<String> = Query::parse(http.query_string()).all("command").map(str::to_owned).collect();
+        payload: Payload,
+    ) -> Result<Response, StatusError> {
+        let command: Vec<String> = Query::parse(http.query()).all("command").map(str::to_owned).collect();
         if command.is_empty() {
             return Err(StatusError::bad_request("you must specify at least 1 command to execute"));
         }
@@ -57,8 +58,8 @@ impl Connect for Attach {
         cluster: &Cluster,
         request: Request,
         http: HttpRequest,
-        payload: web::Payload,
-    ) -> Result<HttpResponse, StatusError> {
+        payload: Payload,
+    ) -> Result<Response, StatusError> {
         run(cluster, &request, &http, payload, Vec::new()).await
     }
 }
@@ -68,10 +69,10 @@ async fn run(
     cluster: &Cluster,
     request: &Request,
     http: &HttpRequest,
-    payload: web::Payload,
+    payload: Payload,
     command: Vec<String>,
-) -> Result<HttpResponse, StatusError> {
-    let query = Query::parse(http.query_string());
+) -> Result<Response, StatusError> {
+    let query = Query::parse(http.query());
     let mut options = json!({ "container": query.text("container"), "command": command });
     for flag in ["stdin", "stdout", "stderr", "tty"] {
         options[flag] = query.flag(flag).into();
@@ -84,7 +85,7 @@ async fn run(
     if spdy::is_wanted(http) {
         let (response, connection, protocol) = spdy::accept(http, payload, spdy::command::PROTOCOLS)?;
         let wanted = [start.stdin, start.stdout, start.stderr, true, start.tty && !protocol.starts_with("v2.")];
-        actix_web::rt::spawn(async move {
+        tokio::task::spawn_local(async move {
             if let Some(link) = spdy::command::open(connection, wanted).await {
                 relay(agent, start, Client { link, dialect: Dialect::of(protocol) }).await;
             }
@@ -94,7 +95,7 @@ async fn run(
     let protocol = websocket::negotiate(http, session::PROTOCOLS)?;
     let (response, link) = websocket::link(http, payload, protocol, Content::Channels)?;
     let client = Client { link, dialect: Dialect::of(protocol) };
-    actix_web::rt::spawn(relay(agent, start, client));
+    tokio::task::spawn_local(relay(agent, start, client));
     Ok(response)
 }
 

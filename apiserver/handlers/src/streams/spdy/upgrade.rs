@@ -2,14 +2,16 @@
 
 use std::future::ready;
 
-use actix_web::{HttpRequest, HttpResponse, http::Version, http::header, web};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{StreamExt, stream::LocalBoxStream};
+use http::{StatusCode, Version, header};
 use keelson_objects::status::StatusError;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
+use crate::connection::{HttpRequest, Payload};
+use crate::response::{self, Build, Response};
 use crate::streams::IN_FLIGHT;
 use crate::streams::link::{Gone, Link, Output};
 
@@ -29,28 +31,25 @@ impl From<Upgraded> for Link {
 }
 
 pub fn is_wanted(http: &HttpRequest) -> bool {
-    let upgrade = http.headers().get(header::UPGRADE).filter(|_| http.version() == Version::HTTP_11);
+    let upgrade = http.headers.get(header::UPGRADE).filter(|_| http.version == Version::HTTP_11);
     upgrade.is_some_and(|name| name.as_bytes().eq_ignore_ascii_case(SPDY.as_bytes()))
 }
 
 /// Takes over the connection, whose input `payload` is, with the first of the client's protocols that is supported.
 pub fn accept(
     http: &HttpRequest,
-    payload: web::Payload,
+    payload: Payload,
     supported: &[&'static str],
-) -> Result<(HttpResponse, Upgraded, &'static str), StatusError> {
-    let values = http.headers().get_all(PROTOCOL).filter_map(|value| value.to_str().ok());
-    let offers: Vec<&str> = values.flat_map(|value| value.split(',')).map(str::trim).collect();
+) -> Result<(Response, Upgraded, &'static str), StatusError> {
+    let offers = http.items(PROTOCOL);
     let Some(protocol) = offers.iter().find_map(|offer| supported.iter().find(|own| *own == offer)) else {
         return Err(StatusError::bad_request(format!(
             "unable to upgrade: unable to negotiate protocol: client supports {offers:?}, server accepts {supported:?}"
         )));
     };
     let (sender, frames) = mpsc::channel(IN_FLIGHT);
-    let frames = ReceiverStream::new(frames).map(Ok::<Bytes, !>);
-    let mut response =
-        HttpResponse::SwitchingProtocols().upgrade(SPDY).insert_header((PROTOCOL, *protocol)).streaming(frames);
-    response.head_mut().no_chunking(true);
+    let head = response::with_status(StatusCode::SWITCHING_PROTOCOLS).header(header::UPGRADE, SPDY);
+    let response = head.header(PROTOCOL, *protocol).chunks(ReceiverStream::new(frames), None);
     let input = payload.scan((), |(), piece| ready(piece.ok())).fuse().boxed_local();
     Ok((response, Upgraded { input, frames: sender }, protocol))
 }
