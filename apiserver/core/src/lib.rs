@@ -5,7 +5,7 @@
 //! - What becomes of it: [`pipeline`], by what the [`registry`] says of its kind.
 //! - Where it is read from: the watch [`cache`], and [`tables`] for `kubectl get`.
 //!
-//! Most of these need each other through released signatures: the cache takes a `Kind`, whose strategy is given the `Cluster`, which
+//! Most of these need each other: the cache takes a `Kind`, whose strategy is given the `Cluster`, which
 //! lends the cache, the authenticator and the authorizer. No built-in kind, admission plugin or listener is known here.
 
 #![forbid(unsafe_code)]

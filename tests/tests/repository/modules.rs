@@ -9,7 +9,7 @@ use proc_macro2::{Delimiter, TokenStream, TokenTree};
 
 use crate::{top, tracked_files};
 
-/// Released signatures tie these: a `Kind`'s strategy is given the `Cluster`, which lends all the others, and those take a `Kind` or
+/// These still need each other: a `Kind`'s strategy is given the `Cluster`, which lends all the others, and those take a `Kind` or
 /// the `Cluster` in turn.
 const TIED: &str = "apiserver/core/src/lib.rs: authentication, authorization, cache, certificates, cluster, metrics, reach, \
                     registry, request, request_info";

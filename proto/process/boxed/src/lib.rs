@@ -2,7 +2,7 @@
 //!
 //! rustc compiles the body of an `async fn` in each crate that awaits it, with all that it awaits in turn, and each of those crates
 //! proves again that the whole future is `Send`. Neither reaches through a `Box<dyn Future>`. The crates `async-trait` and
-//! `async-recursion` box futures too, but change the function's signature, which may be a released one.
+//! `async-recursion` box futures too, but change the function's signature.
 
 #![forbid(unsafe_code)]
 
