@@ -21,11 +21,10 @@ mod virtual_ip;
 
 use apiserver_admission as admission;
 use apiserver_core::{
-    authentication, authorization, cache, cluster, metrics, pipeline, query, reach, registry, request, settings,
-    tables, user,
+    authentication, authorization, cache, cluster, metrics, pipeline, reach, registry, request, settings, tables, user,
 };
 use apiserver_expressions as expressions;
-use apiserver_handlers::{aggregation, proxy, reviews, streams, subresources};
+use apiserver_handlers::aggregation;
 use apiserver_kinds as kinds;
 use apiserver_listeners as listeners;
 use apiserver_storage as storage;

@@ -74,7 +74,7 @@ fn step(Workload { owner, parts, pods, nodes }: Workload) -> Result<Step> {
         "Job" => run(&from_value(owner)?, &pods, &mut step),
         "DaemonSet" => {
             let (set, nodes): (DaemonSet, _) = (from_value(owner)?, typed(nodes)?);
-            let Some(spec) = &set.spec else { return Ok(step) };
+            let spec = &set.spec;
             let update = revisions::foreseen(&set, &spec.template, &history(parts)?);
             let hash = meta::label(&update.metadata, revisions::OF_POD).unwrap_or_default();
             let plan = daemonset::plan::plan(&daemonset::view::View::new(spec, &pods, &nodes, hash, later));
@@ -120,7 +120,7 @@ fn replicate(
     step: &mut Step,
 ) {
     let set = owner.as_set();
-    let Some(template) = set.spec.as_ref().and_then(|spec| spec.template.as_ref()) else { return };
+    let Some(template) = set.spec.template.as_ref() else { return };
     match replicaset::plan::plan(&set, pods, &rank::colocated(related), now) {
         Some(Change::Create(count)) => {
             step.create.extend(batch(std::iter::repeat_n(&podcontrol::new_pod(template, owner), count)))
@@ -138,7 +138,7 @@ fn keep_order(
     step: &mut Step,
 ) {
     use statefulset::plan::{Step, View, plan};
-    let Some(spec) = &set.spec else { return };
+    let spec = &set.spec;
     let update = revisions::foreseen(set, &spec.template, history);
     let current = set.status.as_ref().and_then(|status| status.current_revision.as_ref());
     let current = history.iter().find(|revision| revision.metadata.name.as_ref() == current).unwrap_or(&update);

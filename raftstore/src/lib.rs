@@ -27,7 +27,7 @@ mod repair;
 mod simulation;
 mod watch;
 
-use options::{CompactionMode, InitialState, Options};
+use options::Options;
 
 /// The process: what its flags say, until it is asked to end.
 pub fn process() -> std::process::ExitCode {

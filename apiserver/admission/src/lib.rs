@@ -56,7 +56,7 @@ mod webhooks;
 
 use apiserver_core::{
     audit, authorization, cache, certificates, cluster, defaults, expiring, metrics, pipeline, reach, registry,
-    request_info, settings, user,
+    request_info, user,
 };
 use apiserver_expressions as expressions;
 use apiserver_handlers::aggregation;

@@ -43,7 +43,7 @@ impl Replicated for ReplicationController {
     fn as_set(&self) -> Cow<'_, ReplicaSet> {
         Cow::Owned(ReplicaSet {
             metadata: self.metadata.clone(),
-            spec: self.spec.as_ref().map(spec),
+            spec: self.spec.as_ref().map(spec).unwrap_or_default(),
             status: self.status.as_ref().map(status),
         })
     }
@@ -64,8 +64,8 @@ fn spec(spec: &ReplicationControllerSpec) -> ReplicaSetSpec {
 
 fn status(status: &ReplicationControllerStatus) -> ReplicaSetStatus {
     let condition = |condition: &ReplicationControllerCondition| ReplicaSetCondition {
-        type_: condition.type_.clone(),
-        status: condition.status.clone(),
+        type_: Some(condition.type_.clone()),
+        status: Some(condition.status.clone()),
         reason: condition.reason.clone(),
         message: condition.message.clone(),
         last_transition_time: condition.last_transition_time.clone(),

@@ -28,7 +28,7 @@ impl Shared for ControllerRevision {
 
 /// The template that a revision keeps.
 pub fn template_of(revision: &ControllerRevision) -> Option<PodTemplateSpec> {
-    let mut template = revision.data.as_ref()?.0.pointer("/spec/template")?.clone();
+    let mut template = revision.data.0.pointer("/spec/template")?.clone();
     template.as_object_mut()?.remove("$patch");
     keelson_client::codecs::from_value(template).ok()
 }
@@ -62,8 +62,8 @@ fn new<O: Object>(
             owner_references: Some(vec![ownership::controller_reference(owner, O::API_VERSION, O::KIND)]),
             ..Default::default()
         },
-        data: Some(RawExtension(data)),
-        revision: number,
+        data: RawExtension(data),
+        revision: Some(number),
     }
 }
 
@@ -83,7 +83,7 @@ fn next(history: &[Arc<ControllerRevision>], present: &PodTemplateSpec) -> Next 
     let is_present = |revision: &Arc<ControllerRevision>| {
         template_of(revision).is_some_and(|template| template::same(&template, present))
     };
-    let number = history.last().map_or(1, |last| last.revision.saturating_add(1));
+    let number = history.last().map_or(1, |last| last.revision.unwrap_or(0).saturating_add(1));
     match history.iter().rposition(is_present) {
         Some(index) if index + 1 == history.len() => Next::Latest(history[index].clone()),
         Some(index) => Next::Again(history[index].clone(), number),
@@ -230,9 +230,9 @@ mod tests {
     fn the_oldest_that_are_not_in_use_go() {
         let history: Vec<_> = (1..=5).map(|number| revision(&format!("web:{number}"), number)).collect();
         let numbers = |limit| -> Vec<i64> {
-            surplus(&history, |one| one.revision == 1 || one.revision == 5, limit)
+            surplus(&history, |one| matches!(one.revision, Some(1 | 5)), limit)
                 .iter()
-                .map(|one| one.revision)
+                .filter_map(|one| one.revision)
                 .collect()
         };
         assert_eq!(numbers(Some(1)), [2, 3]);

@@ -7,7 +7,7 @@ use keelson_questions::scheduler::{Verdict, Verdicts};
 
 use crate::cluster::{ClusterState, NodeInfo, PodInfo};
 use crate::decide::{Rejections, filter_and_score};
-use crate::filters::{Plugin, Rejection, has_room, tolerates};
+use crate::filters::{Plugin, Rejection, tolerates};
 
 const MAX_NODES: usize = 10;
 

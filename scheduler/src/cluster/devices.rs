@@ -73,8 +73,9 @@ impl Devices {
         if let Some(name) = resource.strip_prefix(CLASS_RESOURCE) {
             return self.classes.get_key_value(name).map(|(name, _)| name);
         }
-        let naming =
-            self.classes.iter().filter(|(_, class)| class.spec.extended_resource_name.as_deref() == Some(resource));
+        let naming = self.classes.iter().filter(|(_, class)| {
+            class.spec.as_ref().and_then(|spec| spec.extended_resource_name.as_deref()) == Some(resource)
+        });
         naming.min_by_key(|&(name, class)| (Reverse(&class.metadata.creation_timestamp), name)).map(|(name, _)| name)
     }
 

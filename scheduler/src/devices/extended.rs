@@ -55,7 +55,7 @@ impl Extended {
             owner_references: Some(vec![owner]),
             ..ObjectMeta::default()
         };
-        Some(Extended { claim: ResourceClaim { metadata, spec: spec(requests), status: None }, mappings })
+        Some(Extended { claim: ResourceClaim { metadata, spec: Some(spec(requests)), status: None }, mappings })
     }
 
     pub fn mappings_on(&self, node: &NodeInfo) -> impl Iterator<Item = &Mapping> {
@@ -68,9 +68,10 @@ impl Extended {
 
     /// Returns `None` if device plugins provide all that the pod needs on this node.
     pub fn claim_on(&self, node: &NodeInfo) -> Option<ResourceClaim> {
-        let all = self.claim.spec.devices.iter().flat_map(|devices| devices.requests.iter().flatten());
+        let all =
+            self.claim.spec.iter().flat_map(|spec| &spec.devices).flat_map(|devices| devices.requests.iter().flatten());
         let needed: Vec<_> = all.filter(|request| self.needs_on(node, &request.name)).cloned().collect();
-        (!needed.is_empty()).then(|| ResourceClaim { spec: spec(needed), ..self.claim.clone() })
+        (!needed.is_empty()).then(|| ResourceClaim { spec: Some(spec(needed)), ..self.claim.clone() })
     }
 }
 

@@ -46,7 +46,8 @@ pub struct Constraint {
 
 impl Request {
     pub fn all_of(claim: &ResourceClaim, index: usize, devices: &Devices) -> Result<Vec<Request>, String> {
-        let requests = claim.spec.devices.iter().flat_map(|devices| devices.requests.iter().flatten());
+        let requests =
+            claim.spec.iter().flat_map(|spec| &spec.devices).flat_map(|devices| devices.requests.iter().flatten());
         let of = |request| {
             Ok(Request { claim: index, claim_key: claim.key(), alternatives: alternatives(claim, request, devices)? })
         };
@@ -64,6 +65,7 @@ fn alternatives(claim: &ResourceClaim, request: &DeviceRequest, devices: &Device
         allocation_mode: exactly.allocation_mode,
         capacity: exactly.capacity,
         count: exactly.count,
+        derived_attributes: exactly.derived_attributes,
         device_class_name: exactly.device_class_name,
         name: String::new(),
         selectors: exactly.selectors,
@@ -78,9 +80,11 @@ impl Alternative {
         let class_name = &spec.device_class_name;
         let class = devices.classes.get(class_name);
         let class = class.ok_or_else(|| format!("request {name}: device class {class_name} does not exist"))?;
-        let mut selectors = compile(&format!("class {class_name}"), &class.spec.selectors)?;
+        let mut selectors =
+            compile(&format!("class {class_name}"), &class.spec.as_ref().and_then(|spec| spec.selectors.clone()))?;
         selectors.extend(compile(&format!("claim {}", claim.key()), &spec.selectors)?);
-        let constraints = claim.spec.devices.iter().flat_map(|devices| devices.constraints.iter().flatten());
+        let constraints =
+            claim.spec.iter().flat_map(|spec| &spec.devices).flat_map(|devices| devices.constraints.iter().flatten());
         let constraints = constraints.enumerate().filter(|(_, constraint)| is_among(&name, &constraint.requests));
         let is_all = spec.allocation_mode.as_deref() == Some("All");
         Ok(Alternative {

@@ -40,6 +40,7 @@ fn result(pick: &Pick<'_>) -> DeviceRequestAllocationResult {
         pool: offer.slice.spec().pool.name.clone(),
         device: offer.device().name.clone(),
         admin_access: pick.alternative.has_admin_access.then_some(true),
+        skip_node_operations: None,
         tolerations: pick.alternative.tolerations.clone(),
         share_id: share.map(|_| uuid::Uuid::new_v4().to_string()),
         consumed_capacity: consumed
@@ -58,13 +59,15 @@ fn config(claim: &ResourceClaim, alternatives: &[&Alternative]) -> Vec<DeviceAll
             continue;
         }
         let requests: Vec<String> = alternatives.iter().filter(has_class).map(|one| one.name.clone()).collect();
-        config.extend(first.class.spec.config.iter().flatten().map(|one| DeviceAllocationConfiguration {
-            source: "FromClass".to_owned(),
-            requests: Some(requests.clone()),
-            opaque: one.opaque.clone(),
+        config.extend(first.class.spec.iter().flat_map(|spec| &spec.config).flatten().map(|one| {
+            DeviceAllocationConfiguration {
+                source: "FromClass".to_owned(),
+                requests: Some(requests.clone()),
+                opaque: one.opaque.clone(),
+            }
         }));
     }
-    for one in claim.spec.devices.iter().flat_map(|devices| devices.config.iter().flatten()) {
+    for one in claim.spec.iter().flat_map(|spec| &spec.devices).flat_map(|devices| devices.config.iter().flatten()) {
         if alternatives.iter().any(|alternative| is_among(&alternative.name, &one.requests)) {
             let (requests, opaque) = (one.requests.clone(), one.opaque.clone());
             config.push(DeviceAllocationConfiguration { source: "FromClaim".to_owned(), requests, opaque });

@@ -15,7 +15,6 @@ use keelson_objects::structural::Schema as Structural;
 
 pub use check::check;
 use declare::declare;
-pub(crate) use evaluation::Verdict;
 pub use evaluation::evaluate_default;
 use rule::Rule;
 

@@ -16,7 +16,6 @@ use std::sync::Arc;
 use keelson_process::identity::{self, ClientAuth, TlsFiles};
 
 use crate::gate::Gate;
-use crate::pipeline::Pipeline;
 pub use relay::{Flags, Relay};
 
 /// The ports that are open, and what each relays.

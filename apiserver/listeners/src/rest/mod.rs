@@ -22,7 +22,6 @@ use tokio_rustls::TlsAcceptor;
 
 use super::gate::Gate;
 use crate::messages::heads;
-use crate::pipeline::Pipeline;
 
 /// Connections at once, of each worker.
 const CONNECTIONS: usize = 20_000;

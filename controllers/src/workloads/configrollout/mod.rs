@@ -27,7 +27,7 @@ pub const ENTRY: Entry = Entry { name: CONTROLLER, prepare: |_| entry::ready(sta
 
 /// A kind that rolls its pods when their template changes.
 trait Rolling: Shared {
-    fn template(&self) -> Option<&PodTemplateSpec>;
+    fn template(&self) -> &PodTemplateSpec;
 
     fn asks(&self) -> bool {
         meta::annotation(self.metadata(), ROLL_ON_CONFIG_CHANGE) == Some("true")
@@ -36,20 +36,20 @@ trait Rolling: Shared {
 }
 
 impl Rolling for Deployment {
-    fn template(&self) -> Option<&PodTemplateSpec> {
-        self.spec.as_ref().map(|spec| &spec.template)
+    fn template(&self) -> &PodTemplateSpec {
+        &self.spec.template
     }
 }
 
 impl Rolling for StatefulSet {
-    fn template(&self) -> Option<&PodTemplateSpec> {
-        self.spec.as_ref().map(|spec| &spec.template)
+    fn template(&self) -> &PodTemplateSpec {
+        &self.spec.template
     }
 }
 
 impl Rolling for DaemonSet {
-    fn template(&self) -> Option<&PodTemplateSpec> {
-        self.spec.as_ref().map(|spec| &spec.template)
+    fn template(&self) -> &PodTemplateSpec {
+        &self.spec.template
     }
 }
 

@@ -61,7 +61,7 @@ impl<O: Rolling> Reconciler for Rollouts<O> {
         let Some(workload) = self.workloads.get_key(key).filter(|workload| workload.asks()) else {
             return Ok(None);
         };
-        let Some(spec) = workload.template().and_then(|template| template.spec.as_ref()) else {
+        let Some(spec) = workload.template().spec.as_ref() else {
             return Ok(None);
         };
         let contents = self.contents().await;
@@ -106,7 +106,7 @@ async fn follow_contents<O: Rolling>(contents: Informer<Content>, workloads: Inf
             }
         };
         for workload in workloads.store().namespace(&changed.namespace).filter(|workload| workload.asks()) {
-            let spec = workload.template().and_then(|template| template.spec.as_ref());
+            let spec = workload.template().spec.as_ref();
             if spec.is_some_and(|spec| used(spec).keys().any(|(_, name)| **name == *changed.name)) {
                 queue.add(workload.key());
             }

@@ -22,7 +22,7 @@ pub async fn follow_nodes(nodes: Informer<Node>, sets: Informer<DaemonSet>, queu
             }
         };
         for set in sets.store().values() {
-            let Some(spec) = set.spec.as_ref() else { continue };
+            let spec = &set.spec;
             let evaluate = |node: &Option<_>| {
                 node.as_deref().map_or(Verdict::Refuses, |node| node::evaluate(&spec.template, node))
             };

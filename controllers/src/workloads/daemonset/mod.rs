@@ -29,11 +29,11 @@ impl Shared for DaemonSet {}
 
 impl Workload for DaemonSet {
     fn selector(&self) -> Option<&LabelSelector> {
-        self.spec.as_ref().map(|spec| &spec.selector)
+        Some(&self.spec.selector)
     }
 
     fn min_ready_seconds(&self) -> i32 {
-        self.spec.as_ref().and_then(|spec| spec.min_ready_seconds).unwrap_or(0)
+        self.spec.min_ready_seconds.unwrap_or(0)
     }
 }
 

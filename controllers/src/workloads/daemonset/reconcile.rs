@@ -141,9 +141,7 @@ impl Reconciler for DaemonSets {
         let Some(set) = self.sets.get_key(key).filter(|set| set.metadata.deletion_timestamp.is_none()) else {
             return Ok(None);
         };
-        let Some(spec) = set.spec.as_ref() else {
-            return Ok(None);
-        };
+        let spec = &set.spec;
         if meta::selects_everything(&spec.selector) {
             let message = "This daemon set is selecting all pods. A non-empty selector is required.";
             self.events.warning(&reference(set.as_ref()), "SelectingAll", message);

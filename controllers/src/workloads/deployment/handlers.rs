@@ -34,8 +34,7 @@ pub async fn follow_sets(sets: Informer<ReplicaSet>, deployments: Informer<Deplo
 /// A ReplicaSet that nobody controls may fit a Deployment.
 fn offer(set: &ReplicaSet, deployments: &Informer<Deployment>, queue: &WorkQueue<ObjectKey>) {
     for deployment in deployments.store().namespace(meta::namespace(&set.metadata)) {
-        let selector = read::spec(deployment).map(|spec| &spec.selector);
-        if selector.is_some_and(|selector| meta::selects(selector, set.metadata.labels.as_ref())) {
+        if meta::selects(&deployment.spec.selector, set.metadata.labels.as_ref()) {
             queue.add(deployment.key());
         }
     }

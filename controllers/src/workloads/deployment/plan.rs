@@ -28,7 +28,7 @@ pub struct Plan {
 /// Plans one Deployment. `sets` are the ReplicaSets that it controls, `pods` the pods of each: only Recreate reads them.
 pub fn plan(deployment: &Deployment, sets: &[Arc<ReplicaSet>], pods: &PodsBySet, now: Timestamp) -> Plan {
     let observed = deployment.status.clone().unwrap_or_default();
-    if read::spec(deployment).is_none_or(|spec| meta::selects_everything(&spec.selector)) {
+    if meta::selects_everything(&deployment.spec.selector) {
         return plan_for_empty_selector(deployment, observed);
     }
     let mut rollout = Rollout::new(deployment, sets);

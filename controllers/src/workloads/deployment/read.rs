@@ -3,39 +3,36 @@
 
 use std::sync::Arc;
 
-use k8s_openapi::api::apps::v1::{Deployment, DeploymentSpec, ReplicaSet, ReplicaSetStatus};
+use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet, ReplicaSetStatus};
 
 use crate::workloads::scaled;
 
 /// Percentages and counts may not make both limits zero, or a rollout could never move.
 const DEFAULT_REPLICAS: i32 = 1;
 
-pub fn spec(deployment: &Deployment) -> Option<&DeploymentSpec> {
-    deployment.spec.as_ref()
-}
-
 pub fn wanted(deployment: &Deployment) -> i32 {
-    spec(deployment).and_then(|spec| spec.replicas).unwrap_or(DEFAULT_REPLICAS)
+    deployment.spec.replicas.unwrap_or(DEFAULT_REPLICAS)
 }
 
 pub fn is_paused(deployment: &Deployment) -> bool {
-    spec(deployment).and_then(|spec| spec.paused).unwrap_or(false)
+    deployment.spec.paused.unwrap_or(false)
 }
 
 pub fn is_rolling(deployment: &Deployment) -> bool {
-    let strategy = spec(deployment).and_then(|spec| spec.strategy.as_ref());
+    let strategy = deployment.spec.strategy.as_ref();
     strategy.is_none_or(|strategy| strategy.type_.as_deref() != Some("Recreate"))
 }
 
 /// The progress deadline in seconds; the largest value means that there is none.
 pub fn progress_deadline(deployment: &Deployment) -> Option<i32> {
-    spec(deployment).and_then(|spec| spec.progress_deadline_seconds).filter(|seconds| *seconds != i32::MAX)
+    deployment.spec.progress_deadline_seconds.filter(|seconds| *seconds != i32::MAX)
 }
 
 /// How many old ReplicaSets are kept; the largest value means all.
 pub fn history_limit(deployment: &Deployment) -> Option<usize> {
-    spec(deployment)
-        .and_then(|spec| spec.revision_history_limit)
+    deployment
+        .spec
+        .revision_history_limit
         .filter(|limit| *limit != i32::MAX)
         .map(|limit| usize::try_from(limit).unwrap_or(0))
 }
@@ -43,8 +40,7 @@ pub fn history_limit(deployment: &Deployment) -> Option<usize> {
 /// The surge and the unavailability that the strategy allows, resolved against the wanted count: surge rounds up,
 /// unavailability rounds down, and if both come out as zero one pod may be unavailable.
 fn fenceposts(deployment: &Deployment) -> (i32, i32) {
-    let rolling =
-        spec(deployment).and_then(|spec| spec.strategy.as_ref()).and_then(|strategy| strategy.rolling_update.as_ref());
+    let rolling = deployment.spec.strategy.as_ref().and_then(|strategy| strategy.rolling_update.as_ref());
     let total = usize::try_from(wanted(deployment)).unwrap_or(0);
     let number = |count: usize| i32::try_from(count).unwrap_or(i32::MAX);
     let surge = rolling.and_then(|rolling| rolling.max_surge.as_ref());
@@ -75,7 +71,7 @@ pub fn max_replicas(deployment: &Deployment) -> i32 {
 }
 
 pub fn set_wanted(set: &ReplicaSet) -> i32 {
-    set.spec.as_ref().and_then(|spec| spec.replicas).unwrap_or(DEFAULT_REPLICAS)
+    set.spec.replicas.unwrap_or(DEFAULT_REPLICAS)
 }
 
 fn set_status(set: &ReplicaSet) -> Option<&ReplicaSetStatus> {

@@ -155,19 +155,16 @@ impl Deployments {
 /// Returns true if the Deployment controls the ReplicaSet, and both have the same pod template.
 fn is_current_replica_set(deployment: &Deployment, set: &ReplicaSet) -> bool {
     let ours = meta::controller_of(&set.metadata).is_some_and(|owner| owner.uid == meta::uid(&deployment.metadata));
-    let wanted = read::spec(deployment).map(|spec| &spec.template);
-    let present = set.spec.as_ref().and_then(|spec| spec.template.as_ref());
-    ours && matches!((wanted, present), (Some(wanted), Some(present)) if template::same(wanted, present))
+    ours && set.spec.template.as_ref().is_some_and(|present| template::same(&deployment.spec.template, present))
 }
 
 /// Builds the merge patch from `observed` to `decided`. It applies only if the ReplicaSet's resourceVersion is unchanged.
 fn replica_set_patch(observed: &ReplicaSet, decided: &ReplicaSet) -> Value {
     let annotations = |set: &ReplicaSet| json!(set.metadata.annotations.clone().unwrap_or_default());
     let settings = |set: &ReplicaSet| {
-        let spec = set.spec.as_ref();
         json!({
-            "replicas": spec.and_then(|spec| spec.replicas),
-            "minReadySeconds": spec.and_then(|spec| spec.min_ready_seconds).unwrap_or(0),
+            "replicas": set.spec.replicas,
+            "minReadySeconds": set.spec.min_ready_seconds.unwrap_or(0),
         })
     };
     let mut patch = json!({"metadata": {"resourceVersion": observed.metadata.resource_version}});
@@ -187,12 +184,8 @@ impl Reconciler for Deployments {
         let Some(deployment) = self.deployments.get_key(key) else {
             return Ok(None);
         };
-        let sets = match read::spec(&deployment) {
-            Some(spec) => {
-                claims::claim(&self.client, &self.sets, deployment.as_ref(), &spec.selector, |_| true).await?
-            }
-            None => Vec::new(),
-        };
+        let selector = &deployment.spec.selector;
+        let sets = claims::claim(&self.client, &self.sets, deployment.as_ref(), selector, |_| true).await?;
         let pods = self.pods_of(&deployment, &sets);
         let plan = plan::plan(&deployment, &sets, &pods, Timestamp::now());
         let requeue_after = plan.requeue_after;

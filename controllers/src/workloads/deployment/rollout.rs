@@ -45,11 +45,9 @@ impl<'a> Rollout<'a> {
     pub fn new(deployment: &'a Deployment, sets: &[Arc<ReplicaSet>]) -> Self {
         let mut old = sets.to_vec();
         old.sort_by(|a, b| age_order(a, b));
-        let wanted = read::spec(deployment).map(|spec| &spec.template);
-        let is_new = |set: &Arc<ReplicaSet>| {
-            let template = set.spec.as_ref().and_then(|spec| spec.template.as_ref());
-            matches!((wanted, template), (Some(wanted), Some(template)) if template::same(wanted, template))
-        };
+        let wanted = &deployment.spec.template;
+        let is_new =
+            |set: &Arc<ReplicaSet>| set.spec.template.as_ref().is_some_and(|template| template::same(wanted, template));
         let new = old.iter().position(is_new).map(|index| old.remove(index));
         Self { deployment, new, old, steps: Vec::new(), revision: None, created: false }
     }
@@ -68,11 +66,9 @@ impl<'a> Rollout<'a> {
         let mut decided = new.as_ref().clone();
         let mut changed = annotations::sync(self.deployment, &mut decided, self.next_revision());
         self.revision = meta::annotation(&decided.metadata, annotations::REVISION).map(str::to_owned);
-        let min_ready = read::spec(self.deployment).and_then(|spec| spec.min_ready_seconds);
-        if let Some(spec) = decided.spec.as_mut()
-            && spec.min_ready_seconds.unwrap_or(0) != min_ready.unwrap_or(0)
-        {
-            spec.min_ready_seconds = min_ready;
+        let min_ready = self.deployment.spec.min_ready_seconds;
+        if decided.spec.min_ready_seconds.unwrap_or(0) != min_ready.unwrap_or(0) {
+            decided.spec.min_ready_seconds = min_ready;
             changed = true;
         }
         if changed {
@@ -88,9 +84,10 @@ impl<'a> Rollout<'a> {
 
     /// Plans the ReplicaSet of the present template, if there is none: as large as the strategy allows right now.
     pub fn create_new(&mut self) {
-        let Some(spec) = read::spec(self.deployment).filter(|_| self.new.is_none()) else {
+        if self.new.is_some() {
             return;
-        };
+        }
+        let spec = &self.deployment.spec;
         let collisions = self.deployment.status.as_ref().and_then(|status| status.collision_count);
         let hash = template::hash(&spec.template, collisions);
         let mut template = spec.template.clone();
@@ -111,18 +108,16 @@ impl<'a> Rollout<'a> {
                 )]),
                 ..Default::default()
             },
-            spec: Some(ReplicaSetSpec {
+            spec: ReplicaSetSpec {
                 replicas: Some(0),
                 min_ready_seconds: spec.min_ready_seconds,
                 selector,
                 template: Some(template),
-            }),
+            },
             status: None,
         };
         let size = self.size_for_new(0);
-        if let Some(spec) = set.spec.as_mut() {
-            spec.replicas = Some(size);
-        }
+        set.spec.replicas = Some(size);
         annotations::sync(self.deployment, &mut set, self.next_revision());
         annotations::record_sizes(self.deployment, &mut set);
         self.revision = meta::annotation(&set.metadata, annotations::REVISION).map(str::to_owned);
@@ -153,9 +148,7 @@ impl<'a> Rollout<'a> {
             return false;
         }
         let mut decided = set.as_ref().clone();
-        if let Some(spec) = decided.spec.as_mut() {
-            spec.replicas = Some(size);
-        }
+        decided.spec.replicas = Some(size);
         annotations::record_sizes(self.deployment, &mut decided);
         self.change(set, Arc::new(decided));
         resized

@@ -23,7 +23,7 @@ const PAUSED: &str = "DeploymentPaused";
 const RESUMED: &str = "DeploymentResumed";
 
 pub fn condition<'a>(status: &'a DeploymentStatus, kind: &str) -> Option<&'a DeploymentCondition> {
-    status.conditions.as_ref()?.iter().find(|one| one.type_ == kind)
+    status.conditions.as_ref()?.iter().find(|one| one.type_.as_deref() == Some(kind))
 }
 
 fn progressing(status: &DeploymentStatus) -> Option<&DeploymentCondition> {
@@ -36,8 +36,8 @@ fn has_reason(condition: Option<&DeploymentCondition>, reason: &str) -> bool {
 
 fn make(kind: &str, status: &str, reason: &str, message: String, now: Timestamp) -> DeploymentCondition {
     DeploymentCondition {
-        type_: kind.to_owned(),
-        status: status.to_owned(),
+        type_: Some(kind.to_owned()),
+        status: Some(status.to_owned()),
         reason: Some(reason.to_owned()),
         message: Some(message),
         last_update_time: Some(meta::time(now)),
@@ -62,7 +62,7 @@ fn set(status: &mut DeploymentStatus, mut condition: DeploymentCondition) {
 
 fn remove(status: &mut DeploymentStatus, kind: &str) {
     if let Some(conditions) = status.conditions.as_mut() {
-        conditions.retain(|one| one.type_ != kind);
+        conditions.retain(|one| one.type_.as_deref() != Some(kind));
     }
 }
 
@@ -185,7 +185,7 @@ fn evaluate_progress(
         let message = format!("{subject} is progressing.");
         let mut condition = make(PROGRESSING, "True", SET_UPDATED, message, now);
         // Each bit of progress restarts the clock: the condition is made anew even if it says the same.
-        if let Some(current) = current.filter(|current| current.status == "True") {
+        if let Some(current) = current.filter(|current| current.status.as_deref() == Some("True")) {
             condition.last_transition_time = current.last_transition_time;
         }
         remove(status, PROGRESSING);
@@ -235,7 +235,7 @@ pub fn requeue_after(deployment: &Deployment, status: &DeploymentStatus, now: Ti
 fn replica_failure(rollout: &Rollout<'_>) -> Option<ReplicaSetCondition> {
     fn failure(set: &ReplicaSet) -> Option<&ReplicaSetCondition> {
         let conditions = set.status.as_ref()?.conditions.as_ref()?;
-        conditions.iter().find(|one| one.type_ == REPLICA_FAILURE)
+        conditions.iter().find(|one| one.type_.as_deref() == Some(REPLICA_FAILURE))
     }
     let new = rollout.new.as_deref().and_then(failure);
     new.or_else(|| rollout.all().find_map(|set| failure(set))).cloned()
@@ -256,7 +256,7 @@ fn set_failure(status: &mut DeploymentStatus, before: &DeploymentStatus, failure
 }
 
 fn condition_like(before: &DeploymentStatus, wanted: &DeploymentCondition) -> Option<DeploymentCondition> {
-    condition(before, &wanted.type_)
+    condition(before, wanted.type_.as_deref()?)
         .filter(|present| present.status == wanted.status && present.reason == wanted.reason)
         .cloned()
 }

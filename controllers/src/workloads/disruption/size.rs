@@ -86,14 +86,15 @@ impl Sizes {
                 let above = meta::controller_of(&set.metadata).filter(|above| above.kind == "Deployment");
                 let deployment = above.and_then(|above| find(&self.deployments, namespace, above));
                 match deployment {
-                    Some(above) => asked(&above.metadata, above.spec.as_ref().map(|spec| spec.replicas)),
-                    None => asked(&set.metadata, set.spec.as_ref().map(|spec| spec.replicas)),
+                    Some(above) => asked(&above.metadata, above.spec.replicas),
+                    None => asked(&set.metadata, set.spec.replicas),
                 }
             }
-            ("apps", "StatefulSet") => find(&self.stateful_sets, namespace, owner)
-                .and_then(|set| asked(&set.metadata, set.spec.as_ref().map(|spec| spec.replicas))),
+            ("apps", "StatefulSet") => {
+                find(&self.stateful_sets, namespace, owner).and_then(|set| asked(&set.metadata, set.spec.replicas))
+            }
             ("", "ReplicationController") => find(&self.controllers, namespace, owner)
-                .and_then(|controller| asked(&controller.metadata, controller.spec.as_ref().map(|spec| spec.replicas))),
+                .and_then(|controller| asked(&controller.metadata, controller.spec.as_ref()?.replicas)),
             _ => self.scale_of_other(namespace, owner).await?,
         })
     }
@@ -115,6 +116,6 @@ fn find<K: Shared>(objects: &Informer<K>, namespace: &str, reference: &OwnerRefe
 }
 
 /// Replicas that nobody named are one.
-fn asked(metadata: &ObjectMeta, replicas: Option<Option<i32>>) -> Option<Scale> {
-    Some((meta::uid(metadata).to_owned(), replicas?.unwrap_or(1)))
+fn asked(metadata: &ObjectMeta, replicas: Option<i32>) -> Option<Scale> {
+    Some((meta::uid(metadata).to_owned(), replicas.unwrap_or(1)))
 }

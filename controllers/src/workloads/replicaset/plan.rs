@@ -24,7 +24,7 @@ pub enum Change {
 
 /// Returns `spec.replicas`, which defaults to 1.
 pub fn wanted(set: &ReplicaSet) -> usize {
-    let replicas = set.spec.as_ref().and_then(|spec| spec.replicas).unwrap_or(1);
+    let replicas = set.spec.replicas.unwrap_or(1);
     usize::try_from(replicas).unwrap_or(0)
 }
 
@@ -44,7 +44,7 @@ fn remaining_surge_times(pods: &[Arc<Pod>], now: Timestamp) -> impl Iterator<Ite
 }
 
 fn min_ready_seconds(set: &ReplicaSet) -> i32 {
-    set.spec.as_ref().and_then(|spec| spec.min_ready_seconds).unwrap_or(0)
+    set.spec.min_ready_seconds.unwrap_or(0)
 }
 
 /// Plans the change, if the number of active pods is not what it should be. `pods` are all pods that the ReplicaSet
@@ -70,7 +70,7 @@ pub fn plan(set: &ReplicaSet, pods: &[Arc<Pod>], colocated: &Colocated, now: Tim
 pub fn status(set: &ReplicaSet, pods: &[Arc<Pod>], failure: Option<&str>, now: Timestamp) -> ReplicaSetStatus {
     let before = set.status.clone().unwrap_or_default();
     let min_ready = min_ready_seconds(set);
-    let template = set.spec.as_ref().and_then(|spec| spec.template.as_ref());
+    let template = set.spec.template.as_ref();
     let template_labels = template.and_then(|template| template.metadata.as_ref()?.labels.as_ref());
     let active: Vec<&Arc<Pod>> = pods.iter().filter(|pod| pods::is_active(pod)).collect();
     let count = |evaluate: &dyn Fn(&Pod) -> bool| active.iter().filter(|pod| evaluate(pod)).count();
@@ -112,16 +112,16 @@ fn has_labels(pod: &Pod, labels: Option<&BTreeMap<String, String>>) -> bool {
 /// Adds the `ReplicaFailure` condition after a failure, and removes it when there is none.
 fn update_failure_condition(status: &mut ReplicaSetStatus, failure: Option<&str>, creating: bool, now: Timestamp) {
     let conditions = status.conditions.get_or_insert_default();
-    let noted = conditions.iter().any(|condition| condition.type_ == REPLICA_FAILURE);
+    let noted = conditions.iter().any(|condition| condition.type_.as_deref() == Some(REPLICA_FAILURE));
     match failure {
         Some(message) if !noted => conditions.push(ReplicaSetCondition {
-            type_: REPLICA_FAILURE.to_owned(),
-            status: "True".to_owned(),
+            type_: Some(REPLICA_FAILURE.to_owned()),
+            status: Some("True".to_owned()),
             reason: Some(if creating { "FailedCreate" } else { "FailedDelete" }.to_owned()),
             message: Some(message.to_owned()),
             last_transition_time: Some(meta::time(now)),
         }),
-        None if noted => conditions.retain(|condition| condition.type_ != REPLICA_FAILURE),
+        None if noted => conditions.retain(|condition| condition.type_.as_deref() != Some(REPLICA_FAILURE)),
         _ => {}
     }
     if conditions.is_empty() {

@@ -39,9 +39,7 @@ impl<O: Replicated> ReplicaSets<O> {
     /// Adopts orphans that match the selector, releases pods that no longer match, and returns the pods that the
     /// ReplicaSet controls.
     async fn claim(&self, owner: &O, set: &ReplicaSet) -> Result<Vec<Arc<Pod>>, Error> {
-        let Some(spec) = set.spec.as_ref() else {
-            return Ok(Vec::new());
-        };
+        let spec = &set.spec;
         claims::claim(&self.client, &self.pods, owner, &spec.selector, |pod| !pods::is_finished(pod)).await
     }
 
@@ -67,7 +65,7 @@ impl<O: Replicated> ReplicaSets<O> {
             Change::Create(count) => {
                 let span =
                     trace::continued(&set.metadata, || traced!("replicaset create pods", replicaset = key, count));
-                let template = set.spec.as_ref()?.template.as_ref()?;
+                let template = set.spec.template.as_ref()?;
                 let pod = Arc::new(podcontrol::new_pod(template, owner));
                 self.control.create(key, &event_subject, vec![pod; count]).instrument(span).await
             }

@@ -35,7 +35,8 @@ pub fn generated_name(pod: &Pod, entry: &str) -> String {
 }
 
 pub fn generated(pod: &Pod, entry: &str, name: &str, template: &ResourceClaimTemplate) -> ResourceClaim {
-    let ObjectMeta { labels, mut annotations, .. } = template.spec.metadata.clone().unwrap_or_default();
+    let template = template.spec.clone().unwrap_or_default();
+    let ObjectMeta { labels, mut annotations, .. } = template.metadata.unwrap_or_default();
     annotations.get_or_insert_default().insert(ENTRY_ANNOTATION.to_owned(), entry.to_owned());
     let owner =
         OwnerReference { block_owner_deletion: None, ..ownership::controller_reference(&pod.metadata, "v1", "Pod") };
@@ -48,7 +49,7 @@ pub fn generated(pod: &Pod, entry: &str, name: &str, template: &ResourceClaimTem
             owner_references: Some(vec![owner]),
             ..ObjectMeta::default()
         },
-        spec: template.spec.spec.clone(),
+        spec: template.spec,
         status: None,
     }
 }

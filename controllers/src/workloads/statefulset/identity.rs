@@ -43,7 +43,7 @@ pub fn pod(set: &StatefulSet, ordinal: i32, template: &PodTemplateSpec, revision
     mark(&mut pod.metadata, &name, ordinal);
     let spec = pod.spec.get_or_insert_default();
     spec.hostname = Some(name);
-    spec.subdomain = set.spec.as_ref().and_then(|spec| spec.service_name.clone()).filter(|name| !name.is_empty());
+    spec.subdomain = set.spec.service_name.clone().filter(|name| !name.is_empty());
     storage::mount(set, ordinal, spec);
     pod
 }

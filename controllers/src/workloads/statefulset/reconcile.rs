@@ -239,9 +239,7 @@ impl Reconciler for StatefulSets {
         let Some(set) = self.sets.get_key(key) else {
             return Ok(None);
         };
-        let Some(spec) = set.spec.as_ref() else {
-            return Ok(None);
-        };
+        let spec = &set.spec;
         let name = key.to_string();
         let ready_to_plan = self.expectations.satisfied(&name);
         let is_named_so = |pod: &Pod| identity::ordinal(&set, pod).is_some();

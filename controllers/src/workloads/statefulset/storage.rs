@@ -8,7 +8,7 @@ use crate::objects::ownership::controller_reference;
 use crate::objects::{Pod, meta};
 
 fn templates(set: &StatefulSet) -> &[PersistentVolumeClaim] {
-    set.spec.as_ref().and_then(|spec| spec.volume_claim_templates.as_deref()).unwrap_or_default()
+    set.spec.volume_claim_templates.as_deref().unwrap_or_default()
 }
 
 fn claim_name(set: &StatefulSet, template: &PersistentVolumeClaim, ordinal: i32) -> String {
@@ -41,7 +41,7 @@ pub fn mount(set: &StatefulSet, ordinal: i32, spec: &mut PodSpec) {
 
 /// The claims of the pod with this ordinal.
 pub fn claims(set: &StatefulSet, ordinal: i32) -> Vec<PersistentVolumeClaim> {
-    let selector = set.spec.as_ref().and_then(|spec| spec.selector.match_labels.clone()).unwrap_or_default();
+    let selector = set.spec.selector.match_labels.clone().unwrap_or_default();
     let claim = |template: &PersistentVolumeClaim| {
         let mut labels = template.metadata.labels.clone().unwrap_or_default();
         labels.extend(selector.clone());
@@ -68,7 +68,7 @@ enum When {
 }
 
 fn deletes(set: &StatefulSet, when: When) -> bool {
-    let policy = set.spec.as_ref().and_then(|spec| spec.persistent_volume_claim_retention_policy.as_ref());
+    let policy = set.spec.persistent_volume_claim_retention_policy.as_ref();
     let policy = policy.and_then(|policy| match when {
         When::Deleted => policy.when_deleted.as_deref(),
         When::Scaled => policy.when_scaled.as_deref(),

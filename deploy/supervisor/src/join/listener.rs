@@ -7,7 +7,6 @@ use std::time::Duration;
 use jiff::Timestamp;
 use keelson_cli::{Error, Result};
 use keelson_client::nodes::is_ready;
-use keelson_formats::family::Family;
 use keelson_formats::release::Release;
 use keelson_formats::terminal::quoted;
 use keelson_process::VERSION;

@@ -1,6 +1,6 @@
 //! Whether this machine runs the gateway. It can be switched off.
 
-use crate::cluster::{Cluster, Flags, Part, binary};
+use crate::cluster::{Cluster, Part, binary};
 
 /// Of its binary, and of its processes' kind.
 pub const NAME: &str = "gateway";

@@ -29,8 +29,7 @@ mod unmounting;
 
 use std::path::{Path, PathBuf};
 
-use directories::Directories;
-use k8s_openapi::api::core::v1::{Container, PersistentVolume, Pod, Volume};
+use k8s_openapi::api::core::v1::{Container, Pod, Volume};
 pub use nodeagent_host::machine::{kernel, kubelet_directory};
 
 use crate::environment::ConfigError;

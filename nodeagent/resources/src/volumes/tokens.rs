@@ -156,6 +156,7 @@ impl Tokens {
         let audiences = (!request.audience.is_empty()).then(|| vec![request.audience.clone()]);
         let body = Request {
             spec: Some(TokenRequestSpec {
+                attestations: None,
                 audiences: Some(audiences.unwrap_or_default()),
                 expiration_seconds: Some(request.expiration_seconds),
                 bound_object_ref: Some(BoundObjectReference {

@@ -12,8 +12,6 @@ use super::model::{
 pub enum BuildError {
     #[error("schema source, line {line}: {problem}")]
     Line { line: usize, problem: String },
-    #[error("schema at {path}: {problem}")]
-    At { path: String, problem: String },
     #[error("schema is too large: {0}")]
     TooLarge(&'static str),
 }

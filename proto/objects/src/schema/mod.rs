@@ -31,7 +31,7 @@ pub use self::equality::{equivalent, identical, respell};
 pub use self::model::{Definitions, ListType, PatchStrategy, Shape};
 pub(crate) use self::model::{Field, FieldFlags, NodeId, TypeId};
 pub(crate) use self::normalize::{complete, is_always_written, is_null_when_unset, is_omitted};
-pub use self::reference::{OwnedSchema, SchemaRef};
+pub use self::reference::SchemaRef;
 pub use self::served::{Source, as_served, as_stored};
 pub use keelson_formats::json::{Limits, ParseError, Parsed, parse_json};
 pub(crate) use keelson_formats::path::Path;

@@ -1,6 +1,4 @@
-//! Handles on a schema: [`SchemaRef`] to walk with, [`OwnedSchema`] to keep.
-
-use std::sync::Arc;
+//! [`SchemaRef`], the handle by which a schema is walked.
 
 use serde_json::Value;
 
@@ -163,38 +161,6 @@ impl<'d> SchemaRef<'d> {
         let gvk = self.definitions.type_of(self.type_id()?).kind?;
         let text = |name| self.definitions.text(name);
         Some((text(gvk.group), text(gvk.version), text(gvk.kind)))
-    }
-}
-
-/// A schema to keep: of the built-in kinds, or of a custom resource definition that may go away.
-#[derive(Clone, Debug)]
-pub struct OwnedSchema {
-    source: Source,
-    node: NodeId,
-}
-
-#[derive(Clone, Debug)]
-enum Source {
-    Static(&'static Definitions),
-    Shared(Arc<Definitions>),
-}
-
-impl OwnedSchema {
-    pub(crate) fn shared(definitions: Arc<Definitions>, node: NodeId) -> OwnedSchema {
-        OwnedSchema { source: Source::Shared(definitions), node }
-    }
-
-    pub fn as_ref(&self) -> SchemaRef<'_> {
-        match &self.source {
-            Source::Static(definitions) => SchemaRef::of_node(definitions, self.node),
-            Source::Shared(definitions) => SchemaRef::of_node(definitions, self.node),
-        }
-    }
-}
-
-impl From<SchemaRef<'static>> for OwnedSchema {
-    fn from(schema: SchemaRef<'static>) -> OwnedSchema {
-        OwnedSchema { source: Source::Static(schema.definitions), node: schema.node }
     }
 }
 

@@ -5,8 +5,10 @@ const GPU: &str = "gpu.io/gpu";
 /// The node a has four GPUs of a DRA driver, and the node b one of a device plugin.
 fn mixed() -> ClusterState {
     let mut cluster = cluster();
-    Arc::make_mut(cluster.devices.classes.get_mut("gpu").expect("a class")).spec.extended_resource_name =
-        Some(GPU.into());
+    Arc::make_mut(cluster.devices.classes.get_mut("gpu").expect("a class"))
+        .spec
+        .get_or_insert_default()
+        .extended_resource_name = Some(GPU.into());
     publish(&mut cluster, "a", gpus(&[0; 4]));
     let mut node = json!(testing::node("b", "4", json!({}), json!({})));
     node["status"]["allocatable"][GPU] = "1".into();

@@ -97,13 +97,13 @@ impl World {
     }
 
     fn set_image(&mut self, image: &str) {
-        self.deployment.spec.as_mut().expect("a spec").template = template(image);
+        self.deployment.spec.template = template(image);
         *self.deployment.metadata.generation.get_or_insert_default() += 1;
     }
 
     fn revision_of(&self, image: &str) -> i64 {
         let set = self.sets.iter().find(|set| {
-            let of = set.spec.as_ref().and_then(|spec| spec.template.as_ref());
+            let of = set.spec.template.as_ref();
             of.is_some_and(|of| templates::same(of, &template(image)))
         });
         annotations::revision(set.expect("a ReplicaSet of the image"))
@@ -149,7 +149,7 @@ fn undo_brings_the_old_set_back_under_a_new_revision() {
 #[test]
 fn history_is_cleaned_when_the_rollout_is_complete() {
     let mut first = deployment(2, int(1), int(0));
-    first.spec.as_mut().expect("a spec").revision_history_limit = Some(1);
+    first.spec.revision_history_limit = Some(1);
     let mut world = World::new(first);
     for image in ["nginx:2", "nginx:3", "nginx:4", "nginx:5"] {
         world.set_image(image);
@@ -168,7 +168,7 @@ fn history_is_cleaned_when_the_rollout_is_complete() {
 fn a_paused_deployment_scales_but_does_not_roll() {
     let mut world = World::new(deployment(2, int(1), int(0)));
     world.roll_out(|_| {});
-    let spec = world.deployment.spec.as_mut().expect("a spec");
+    let spec = &mut world.deployment.spec;
     spec.paused = Some(true);
     spec.template = template("nginx:3");
     spec.replicas = Some(5);
@@ -177,7 +177,7 @@ fn a_paused_deployment_scales_but_does_not_roll() {
     assert_eq!(read::set_wanted(&world.sets[0]), 5);
     let status = world.deployment.status.clone().expect("a status");
     assert_eq!(progressing(&status), ("Unknown", "DeploymentPaused"));
-    world.deployment.spec.as_mut().expect("a spec").paused = Some(false);
+    world.deployment.spec.paused = Some(false);
     world.step();
     assert_eq!(world.sets.len(), 2);
 }
@@ -234,7 +234,7 @@ fn a_deployment_that_leaves_only_reports() {
 #[test]
 fn an_empty_selector_is_refused() {
     let mut greedy = deployment(3, int(1), int(0));
-    greedy.spec.as_mut().expect("a spec").selector = Default::default();
+    greedy.spec.selector = Default::default();
     let plan = plan(&greedy, &[], &PodsBySet::new(), now());
     assert!(plan.selects_everything && plan.steps.is_empty());
     assert_eq!(plan.status.and_then(|status| status.observed_generation), Some(1));

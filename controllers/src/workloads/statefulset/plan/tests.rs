@@ -9,7 +9,7 @@ use crate::objects::fixtures::{ago, now, object, readiness};
 
 fn revision(name: &str) -> ControllerRevision {
     let metadata = ObjectMeta { name: Some(name.to_owned()), ..Default::default() };
-    ControllerRevision { metadata, data: Some(RawExtension(json!({"spec": {"template": {}}}))), revision: 1 }
+    ControllerRevision { metadata, data: RawExtension(json!({"spec": {"template": {}}})), revision: Some(1) }
 }
 
 /// A pod in one word: its ordinal, its revision (`a` or `b`), and its state: `+` available, `.` not ready yet, `-` on its
