@@ -208,7 +208,7 @@ mod tests {
     fn a_revision_keeps_its_template() {
         let revision = revision("web:1", 1);
         assert_eq!(template_of(&revision), Some(template("web:1")));
-        let patch = &revision.data.as_ref().expect("data").0["spec"]["template"];
+        let patch = &revision.data.0["spec"]["template"];
         assert_eq!(patch["$patch"], "replace");
     }
 

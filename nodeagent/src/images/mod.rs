@@ -1,6 +1,3 @@
-//! Images as the pods of this node want them: names, pull secrets, pull policy, and what is said about it.
+//! The images of this node, of which the unused ones are collected.
 
 pub mod collector;
-
-pub use nodeagent_images::registries::{pull_secrets, reference};
-pub use nodeagent_pods::pull_policy as ensure;

@@ -131,20 +131,22 @@ mod tests {
     fn a_chained_plugin_stays_when_the_bridge_changes() {
         let directory = tempfile::tempdir().expect("a directory");
         let (network, subnet) = (network_in(&directory), "10.244.1.0/24".parse().expect("a network"));
-        let Ok(Outcome::Written(path)) = keep(&network, subnet, None) else { panic!("not written") };
+        let Ok(Outcome::Written(path)) = keep(&network, &[network.pods], &[subnet], None) else {
+            panic!("not written")
+        };
         let read = || read(&path).expect("read");
         let (mut chain, mesh) = (read(), json!({"type": "mesh", "level": "info"}));
         chain["plugins"].as_array_mut().expect("a list").push(mesh.clone());
         std::fs::write(&path, chain.to_string()).expect("written");
 
         discard_if_damaged(directory.path()).expect("examined");
-        assert_eq!(keep(&network, subnet, None).expect("unchanged"), Outcome::Kept);
-        assert!(matches!(keep(&network, subnet, Some(1450)), Ok(Outcome::Written(_))));
+        assert_eq!(keep(&network, &[network.pods], &[subnet], None).expect("unchanged"), Outcome::Kept);
+        assert!(matches!(keep(&network, &[network.pods], &[subnet], Some(1450)), Ok(Outcome::Written(_))));
         assert_eq!((&read()["plugins"][0]["mtu"], &read()["plugins"][1]), (&json!(1450), &mesh));
 
         for broken in ["{", "[]", r#"{"plugins": [1, 2]}"#] {
             std::fs::write(&path, broken).expect("written");
-            keep(&network, subnet, None).expect("written again");
+            keep(&network, &[network.pods], &[subnet], None).expect("written again");
             assert_eq!(read(), document(&network, &[network.pods], &[subnet], None));
         }
     }
@@ -154,12 +156,12 @@ mod tests {
         let directory = tempfile::tempdir().expect("a directory");
         let network = network_in(&directory);
         let [first, second] = ["10.244.1.0/24", "10.244.2.0/24"].map(|text| text.parse().expect("a network"));
-        let Ok(Outcome::Written(path)) = keep(&network, first, None) else { panic!("not written") };
+        let Ok(Outcome::Written(path)) = keep(&network, &[network.pods], &[first], None) else { panic!("not written") };
         let text = std::fs::read_to_string(path).expect("readable");
         assert!(text.contains("10.244.1.0/24") && text.contains("/node/addresses"), "{text}");
-        assert_eq!(keep(&network, first, None).expect("unchanged"), Outcome::Kept);
-        assert!(matches!(keep(&network, second, None), Ok(Outcome::Written(_))));
-        assert!(matches!(keep(&network, second, Some(1450)), Ok(Outcome::Written(_))));
+        assert_eq!(keep(&network, &[network.pods], &[first], None).expect("unchanged"), Outcome::Kept);
+        assert!(matches!(keep(&network, &[network.pods], &[second], None), Ok(Outcome::Written(_))));
+        assert!(matches!(keep(&network, &[network.pods], &[second], Some(1450)), Ok(Outcome::Written(_))));
 
         let both = [first, "fd00:0:0:1::/64".parse().expect("a network")];
         let ipam = &document(&network, &[], &both, None)["plugins"][0]["ipam"];
@@ -167,11 +169,14 @@ mod tests {
         assert_eq!(ipam["ranges"][1], json!([{"subnet": both[1], "rangeEnd": "fd00::1:ffff:ffff:ffff:fffe"}]));
 
         std::fs::write(directory.path().join("87-podman.conflist"), "{}").expect("written");
-        assert!(matches!(keep(&network, first, None), Ok(Outcome::Written(_))), "a later file is not in force");
+        assert!(
+            matches!(keep(&network, &[network.pods], &[first], None), Ok(Outcome::Written(_))),
+            "a later file is not in force"
+        );
 
         let other = tempfile::tempdir().expect("a directory");
         std::fs::write(other.path().join("05-mine.conf"), "{}").expect("written");
         let network = Network { cni_conf_dir: other.path().to_owned(), ..network };
-        assert_eq!(keep(&network, first, None).expect("left alone"), Outcome::Foreign);
+        assert_eq!(keep(&network, &[network.pods], &[first], None).expect("left alone"), Outcome::Foreign);
     }
 }

@@ -16,6 +16,7 @@ pub fn read(container_runtime: String) -> NodeSystemInfo {
         machine_id: line("/etc/machine-id"),
         operating_system: "linux".to_owned(),
         os_image: os_image(&line("/etc/os-release")),
+        running_in_user_namespace: None,
         swap: swap_capacity().map(|bytes| NodeSwapStatus { capacity: Some(bytes) }),
         system_uuid: line("/sys/class/dmi/id/product_uuid"),
     }

@@ -34,7 +34,7 @@ pub fn deployment(replicas: i32, surge: IntOrString, unavailable: IntOrString) -
 
 pub fn recreate(replicas: i32) -> Deployment {
     let mut deployment = deployment(replicas, IntOrString::Int(0), IntOrString::Int(0));
-    deployment.spec.get_or_insert_default().strategy = Some(object(json!({"type": "Recreate"})));
+    deployment.spec.strategy = Some(object(json!({"type": "Recreate"})));
     deployment
 }
 

@@ -138,7 +138,7 @@ mod tests {
         let owners = |names: &str| names.split_whitespace().map(owner).collect::<Vec<_>>();
         for (deleted, scaled, condemned, before, after) in table {
             let mut set = StatefulSet { metadata: named("set"), ..Default::default() };
-            set.spec.get_or_insert_default().persistent_volume_claim_retention_policy =
+            set.spec.persistent_volume_claim_retention_policy =
                 Some(Policy { when_deleted: Some(deleted.into()), when_scaled: Some(scaled.into()) });
             let pod = Pod { metadata: named("pod"), ..Default::default() };
             let claim = ObjectMeta { owner_references: Some(owners(before)), ..Default::default() };

@@ -351,7 +351,7 @@ mod tests {
     #[test]
     fn many_items_of_one_large_key_meet_the_limit() {
         let large = vec![0; 1 << 20];
-        let item = |number: u32| KeyToPath { key: "k".into(), path: number.to_string(), mode: None };
+        let item = |number: u32| KeyToPath { key: "k".into(), path: number.to_string(), ..KeyToPath::default() };
         let items: Vec<KeyToPath> = (0..30_000).map(item).collect();
         let selected = select(&[("k", large.as_slice())].into(), Some(&items), 0o644, None, &mut Budget::for_volumes());
         assert!(selected.is_err_and(|error| error.0.ends_with("would be larger than 128 MiB")));

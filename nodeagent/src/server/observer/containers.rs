@@ -8,14 +8,14 @@ use k8s_openapi::api::core::v1::Pod;
 use keelson_wire::observation::examine_response::Container as Examined;
 use nix::sys::signal::Signal;
 use nodeagent_host::untrusted;
+use nodeagent_images::registries::pull_secrets;
+use nodeagent_images::registries::reference::Reference;
 use nodeagent_pods::context::Context;
 use nodeagent_pods::state_file;
 use nodeagent_resources::{spec, volumes};
 use nodeagent_runtime::Container;
 
 use super::volumes::{Mount, misplaced};
-use crate::images::pull_secrets;
-use crate::images::reference::Reference;
 
 /// The API server waits for three seconds.
 const TIMEOUT: Duration = Duration::from_secs(1);

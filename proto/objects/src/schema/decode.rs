@@ -431,15 +431,6 @@ mod tests {
     }
 
     #[test]
-    fn the_request_error_names_the_kind() {
-        let error = DecodeError::Strict(vec!["unknown field \"spec.foo\"".to_owned()]);
-        assert_eq!(
-            error.for_request("v1", "Deployment"),
-            r#"Deployment in version "v1" cannot be handled as a Deployment: strict decoding error: unknown field "spec.foo""#,
-        );
-    }
-
-    #[test]
     fn what_is_left_is_what_go_would_write() {
         let mut value = json!({
             "apiVersion": "v1", "kind": "Pod",

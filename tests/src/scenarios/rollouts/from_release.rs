@@ -1,4 +1,5 @@
-//! Three machines of the last release are upgraded under traffic, get the defaults of a new cluster, and go back. `LAST_RELEASE` names
+//! Three machines of the last release are upgraded under traffic, get the defaults of a new cluster, and go back, and machines of
+//! both releases join each other. `LAST_RELEASE` names
 //! the directory of that release's binaries.
 
 use std::net::SocketAddr;
@@ -10,20 +11,41 @@ use crate::scenarios::machines::{create, deployment, load_image, until};
 use crate::scenarios::operations::path;
 
 const NODE_PORT: u16 = 30080;
+const READY: &str = r#"get nodes --output=jsonpath={.items[*].status.conditions[?(@.type=="Ready")].status}"#;
 const TIMEOUT: Duration = Duration::from_secs(300);
 
-pub fn story(fleet: &Fleet, machines: &mut [Machine; 3]) -> Result<()> {
+fn install_last(machine: &Machine) -> Result<()> {
     let last = std::env::var("LAST_RELEASE").map_err(|_| "LAST_RELEASE names no directory")?;
+    shell(&format!("cd '{last}'; mkdir {0}; cp -t {0} {1}", path(machine, "bin"), PROGRAMS.join(" ")))
+}
+
+/// Returns the command that the server's own `keelson` prints for the next machine, from `join` on.
+fn invitation(server: &Machine, role: &str) -> Result<String> {
+    let printed = server.shell(&own_keelson(server, &format!("token create --role={role}")))?;
+    let join = printed.lines().find_map(|line| line.trim().strip_prefix("sudo keelson "));
+    Ok(join.ok_or("the command is printed")?.to_owned())
+}
+
+/// A worker of this release joins a server of the last one, and the other way round. `join` returns when its node is Ready.
+pub fn joins(_: &Fleet, machines: &mut [Machine; 4]) -> Result<()> {
+    let [old_server, new_worker, new_server, old_worker] = &*machines;
+    [old_server, old_worker].into_iter().try_for_each(install_last)?;
+    run_own(old_server, "up")?;
+    new_worker.start(&invitation(old_server, "worker")?)?;
+    until(2, "True", || old_server.kubectl(READY))?;
+
+    new_server.up()?;
+    run_own(old_worker, &new_server.invitation("worker")?)?;
+    until(2, "True", || new_server.kubectl(READY))
+}
+
+pub fn story(fleet: &Fleet, machines: &mut [Machine; 3]) -> Result<()> {
     let [first, second, worker] = &*machines;
     let keelson = |words: &str| first.shell(&own_keelson(first, words));
-    for machine in [first, second, worker] {
-        shell(&format!("cd '{last}'; mkdir {0}; cp -t {0} {1}", path(machine, "bin"), PROGRAMS.join(" ")))?;
-    }
+    [first, second, worker].into_iter().try_for_each(install_last)?;
     run_own(first, "up")?;
     for (machine, role) in [(second, "server"), (worker, "worker")] {
-        let printed = keelson(&format!("token create --role={role}"))?;
-        let join = printed.lines().find_map(|line| line.trim().strip_prefix("sudo keelson "));
-        run_own(machine, join.ok_or("the command is printed")?)?;
+        run_own(machine, &invitation(first, role)?)?;
     }
     load_image(worker)?;
     let mut web = deployment(1);

@@ -17,13 +17,14 @@ pub const SCENARIOS: [Scenario<World>; 2] = [
     Scenario::apart("fleet-upgrades", || on_machines(["alpha", "witness", "worker"], upgrades::story)).slow(),
 ];
 
-pub const LONG: [Scenario<World>; 2] = [
+pub const LONG: [Scenario<World>; 3] = [
     Scenario::apart("fleet-interruptions", || {
         on_machines(["node-1", "node-2", "node-3", "worker-1", "worker-2"], interruptions::story)
     }),
     Scenario::apart("upgrade-from-the-last-release", || {
         on_machines(["node-1", "second", "worker"], from_release::story)
     }),
+    Scenario::apart("join-the-last-release", || on_machines(["old", "late", "new", "early"], from_release::joins)),
 ];
 
 fn shell(line: &str) -> Result<()> {

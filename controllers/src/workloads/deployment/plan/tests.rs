@@ -12,7 +12,7 @@ fn int(value: i32) -> IntOrString {
 
 fn progressing(status: &DeploymentStatus) -> (&str, &str) {
     let condition = status::condition(status, "Progressing").expect("a Progressing condition");
-    (condition.status.as_str(), condition.reason.as_deref().unwrap_or_default())
+    (condition.status.as_deref().unwrap_or_default(), condition.reason.as_deref().unwrap_or_default())
 }
 
 /// A cluster of one Deployment, in which ReplicaSets do at once what they are told, and pods become available when
