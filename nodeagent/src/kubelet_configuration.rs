@@ -85,7 +85,7 @@ const MET: &[&str] = &[
 /// The arguments with a KubeletConfiguration's fields instead of its `--config`; other arguments, and configuration
 /// files of flag names, are left as they are. `warn` is told of each field that changes nothing here: such a file was written for
 /// upstream's agent, and never stops this one.
-pub fn expand_and_warn(arguments: Vec<OsString>, warn: impl FnMut(String)) -> Result<Vec<OsString>, Error> {
+pub fn expand(arguments: Vec<OsString>, warn: impl FnMut(String)) -> Result<Vec<OsString>, Error> {
     let (mut document, mut rest, mut source) = (Value::Null, arguments, PathBuf::new());
     if let Some((path, others)) = take("--config", &rest) {
         let found = read(&path)?;
@@ -212,11 +212,6 @@ fn pairs(value: &Value, sign: &str) -> String {
     pairs.map(|(name, value)| format!("{name}{sign}{}", text(value))).collect::<Vec<_>>().join(",")
 }
 
-/// [`expand_and_warn`] with the warnings in the log.
-pub fn expand(arguments: Vec<OsString>) -> Result<Vec<OsString>, Error> {
-    expand_and_warn(arguments, |warning| tracing::warn!("{warning}"))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -231,8 +226,7 @@ mod tests {
         let path = directory.path().join("config.yaml");
         std::fs::write(&path, file).expect("written");
         let arguments = vec!["nodeagent".into(), format!("--config={}", path.display()).into(), "--port=1".into()];
-        let expanded =
-            expand_and_warn(arguments, |warning| warnings.push(warning)).map_err(|error| error.to_string())?;
+        let expanded = expand(arguments, |warning| warnings.push(warning)).map_err(|error| error.to_string())?;
         let expanded = expanded.into_iter().map(|argument| argument.to_string_lossy().into_owned()).collect();
         Ok((expanded, warnings))
     }
@@ -321,7 +315,7 @@ volumeStatsAggPeriod: 0s
         }
         let given =
             vec!["nodeagent".into(), "--cluster-dns=10.96.0.10".into(), "--config-dir".into(), directory.path().into()];
-        let expanded = expand_and_warn(given, |warning| panic!("{warning}")).expect("taken");
+        let expanded = expand(given, |warning| panic!("{warning}")).expect("taken");
         assert_eq!(expanded[1..4], ["--max-pods=7", "--pod-max-pids=-1", "--cluster-dns=10.96.0.10"]);
     }
 

@@ -397,8 +397,7 @@ mod tests {
         let file = tempfile::NamedTempFile::new().expect("a file");
         std::fs::write(&file, shown.to_string()).expect("written");
         let arguments = vec!["nodeagent".into(), "--kubeconfig=k".into(), "--config".into(), file.path().into()];
-        let arguments =
-            crate::kubelet_configuration::expand_and_warn(arguments, |warning| panic!("{warning}")).expect("taken");
+        let arguments = crate::kubelet_configuration::expand(arguments, |warning| panic!("{warning}")).expect("taken");
         assert_eq!(Options::parse_from(arguments).as_kubelet_configuration(), shown);
     }
 }

@@ -19,7 +19,7 @@ pub fn process() -> ExitCode {
     // Pods read much of what the agent makes: whoever started it has no say in its modes.
     nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(0o022));
     let warn = |warning| eprintln!("nodeagent: warning: {warning}");
-    let arguments = match kubelet_configuration::expand_and_warn(std::env::args_os().collect(), warn) {
+    let arguments = match kubelet_configuration::expand(std::env::args_os().collect(), warn) {
         Ok(arguments) => arguments,
         Err(error) => {
             eprintln!("nodeagent: {error}");

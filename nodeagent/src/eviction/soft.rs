@@ -3,7 +3,6 @@
 use std::time::{Duration, Instant};
 
 use keelson_objects::durations;
-use nodeagent_host::machine::pressure::{Readings, Shortage};
 use nodeagent_host::machine::thresholds::Thresholds;
 
 use super::survey::{Finding, Source, Survey};
@@ -27,13 +26,7 @@ impl Soft {
         thresholds.iter().filter(|text| !text.is_empty()).map(one).collect()
     }
 
-    /// What is short, and whether it has been for long enough.
-    pub fn evaluate(&mut self, readings: &Readings, now: Instant) -> Option<(Shortage, bool)> {
-        let shortage = readings.shortages(&self.threshold).pop();
-        shortage.zip(Some(self.is_due(shortage.is_some(), now)))
-    }
-
-    /// The same for all that the node watches.
+    /// Returns what is short, and whether it has been for long enough.
     pub(super) fn findings(&mut self, survey: &Survey, now: Instant) -> (Vec<Finding>, bool) {
         let mut findings = survey.findings(&self.threshold);
         // Only the hard threshold is set aside within the pods' cgroup.
@@ -50,17 +43,14 @@ impl Soft {
 
 #[cfg(test)]
 mod tests {
-    use nodeagent_host::machine::pressure::Level;
-
     use super::*;
 
     #[test]
     fn the_time_begins_anew_after_a_relief() {
         let mut all = Soft::parse(&["memory.available<50%".into()], &["memory.available=1m".into()]).expect("read");
         let begun = Instant::now();
-        for (second, free, due) in [(0, 1, Some(false)), (30, 9, None), (70, 1, Some(false)), (130, 1, Some(true))] {
-            let readings = Readings { memory: Level { free, whole: 10 }, ..Readings::default() };
-            assert_eq!(all[0].evaluate(&readings, begun + Duration::from_secs(second)).map(|(_, due)| due), due);
+        for (second, is_short, is_due) in [(0, true, false), (30, false, false), (70, true, false), (130, true, true)] {
+            assert_eq!(all[0].is_due(is_short, begun + Duration::from_secs(second)), is_due, "at {second} s");
         }
     }
 }
