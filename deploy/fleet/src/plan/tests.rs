@@ -149,7 +149,7 @@ fn a_machine_skips_no_release() {
     let report = report.clone();
     let obstacle = simulation.rollout.obstacle(&report);
     assert_eq!(obstacle.as_deref(), Some("has version 0.6.0, and must be upgraded to 0.7.0 first"));
-    assert_eq!(simulation.run(50), "A B C e f g h");
+    assert_eq!(simulation.run(50), "A B C e fg h");
 }
 
 #[test]
