@@ -16,7 +16,8 @@ pub fn require_adjacent(layout: &Layout) -> Result<()> {
     let last = returned_to(layout).or_else(running).unwrap_or_else(|| last_good(layout, "keelson"));
     let Some((last, step)) = gap_to(&last) else { return Ok(()) };
     let this = Release::this();
-    let error = Error::new(format!("this machine last ran keelson {last}, and cannot change to {this} in one step"));
+    let error =
+        Error::new(format!("this machine last ran keelson {last}, and needs {step} before it can change to {this}"));
     Err(match last < this {
         true => error.hint(format!("install {step} on all machines and type `keelson upgrade`, then go on from there")),
         false => error.hint(format!("install {last} again; `keelson upgrade --back` returns to the release before it")),
@@ -56,7 +57,9 @@ mod tests {
         let layout = Layout::new(root.path());
         require_adjacent(&layout)?;
         install(&last_good(&layout, "keelson"), "0.6.0")?;
-        assert!(require_adjacent(&layout).is_err_and(|error| error.to_string().contains("last ran keelson 0.6.0")));
+        assert!(
+            require_adjacent(&layout).is_err_and(|error| error.to_string().contains("keelson 0.6.0, and needs 0.7.0"))
+        );
         install(&last_good(&layout, "keelson"), &Release::this().next().to_string())?;
         require_adjacent(&layout)?;
 
