@@ -6,12 +6,14 @@
 use std::path::Path;
 use std::process::ExitCode;
 
-use base64::{Engine, engine::general_purpose::STANDARD};
+use apiserver_core::registry::Registry;
+use apiserver_storage::encryption::check::{Check, Finding};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use keelson_process::BoxError;
 use serde_json::{Value, json};
 
-use crate::encryption::check::{Check, Finding};
-use crate::{kinds, registry::Registry, server};
+use crate::server;
 
 const MAX_REASONS: usize = 5;
 
@@ -34,7 +36,7 @@ pub(crate) fn if_asked() -> Option<ExitCode> {
 }
 
 async fn check(file: &Path, has_objects: bool) -> Result<Value, BoxError> {
-    let check = Check::new(file, &server::stored_resources(&Registry::new(kinds::all()))).await?;
+    let check = Check::new(file, &server::stored_resources(&Registry::new(apiserver_kinds::all()))).await?;
     let (mut readable, mut unchecked, mut unreadable, mut reasons) = (0_u64, 0_u64, 0_u64, Vec::new());
     let mut objects = Vec::new();
     for line in std::io::stdin().lines() {

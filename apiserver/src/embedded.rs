@@ -4,22 +4,23 @@
 
 use std::sync::Arc;
 
+use apiserver_core::authorization::Modes;
+use apiserver_core::cache::{Cache, Memory};
+use apiserver_core::metrics::Metrics;
+use apiserver_core::pipeline::{Limits, Pipeline};
+use apiserver_core::registry::Registry;
+use apiserver_core::user::User;
+use apiserver_listeners::gate::Gate;
+use apiserver_listeners::grpc::calls::Calls;
+use apiserver_storage::{Endpoints, Store, StoreTls};
 use futures::stream::BoxStream;
 use keelson_process::{BoxError, Process};
 use keelson_wire::api::{CallRequest, CallResponse, WatchRequest, WatchResponse};
 use tonic::transport::{Channel, Endpoint};
 
-use crate::authorization::Modes;
-use crate::cache::{Cache, Memory};
-use crate::listeners::gate::Gate;
-use crate::listeners::grpc::calls::Calls;
-use crate::metrics::Metrics;
-use crate::pipeline::{Limits, Pipeline};
-use crate::registry::Registry;
+use crate::Options;
+use crate::controllers::{basics, bootstrap};
 use crate::server::Parts;
-use crate::storage::{Endpoints, Store, StoreTls};
-use crate::user::User;
-use crate::{Options, admission, basics, bootstrap, kinds};
 
 pub struct Server(Calls);
 
@@ -33,17 +34,23 @@ impl Server {
         process: &Process,
         connect: Box<dyn Fn(&Endpoint) -> Channel + Send + Sync>,
     ) -> Result<Server, BoxError> {
-        let (metrics, registry) = (Metrics::new(&process.metrics), Registry::new(kinds::all()));
+        let (metrics, registry) = (Metrics::new(&process.metrics), Registry::new(apiserver_kinds::all()));
         // Their tasks fail only by a panic, which the caller sees for itself.
         let store = Store::start(Endpoints::new(&options.etcd_servers, &StoreTls::default())?.through(connect), drop);
         let (filled, fill) = tokio::sync::oneshot::channel::<()>();
         let (memory, check) =
             (Memory::new(options.scratch_dir.clone(), options.machine_memory), process.health.check("etcd"));
-        let cache = Cache::start(&registry, &store, metrics.clone(), memory, check, || drop(filled), drop);
+        let cache = Cache::start(&registry, &store, &process.metrics, memory, check, || drop(filled), drop);
         let authorizer = Modes::configured(Default::default(), &registry, &cache);
-        let shared = Parts::load(options)?.assemble(options, registry, store, cache, authorizer, Default::default());
+        let shared = Parts::load(options)?.assemble(options, registry, store, cache, authorizer);
         let limits = Limits::new(options.max_requests_inflight, options.max_mutating_requests_inflight);
-        let pipeline = Arc::new(Pipeline { shared, admission: admission::chain(), metrics, limits });
+        let pipeline = Arc::new(Pipeline {
+            shared,
+            admission: apiserver_admission::chain(),
+            handlers: apiserver_handlers::all(),
+            metrics,
+            limits,
+        });
         let _ = fill.await;
         let (made, making) = tokio::sync::oneshot::channel::<()>();
         let cluster = pipeline.cluster();

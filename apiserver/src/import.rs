@@ -10,6 +10,9 @@ use std::collections::{BTreeSet, HashSet};
 use std::io::BufRead;
 use std::process::ExitCode;
 
+use apiserver_core::registry::Registry;
+use apiserver_core::{cache, pipeline};
+use apiserver_storage::{Store, Write};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use keelson_objects::{meta, schema, time};
 use keelson_process::BoxError;
@@ -17,9 +20,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 
-use crate::registry::Registry;
-use crate::storage::{Store, Write};
-use crate::{bootstrap, cache, kinds, pipeline, repair};
+use crate::controllers::{bootstrap, repair};
 
 /// The store commits this many writes together.
 const CONCURRENT_WRITES: usize = 256;
@@ -77,7 +78,7 @@ fn convert(mut lines: Vec<Line>) -> Converted {
     add_built_in_classes(&mut lines);
     let definitions = lines.iter().filter(|line| line.resource == "customresourcedefinitions");
     let defined: HashSet<String> = definitions.map(|line| meta::name(&line.object).to_owned()).collect();
-    let (registry, mut converted) = (Registry::new(kinds::all()), Converted::default());
+    let (registry, mut converted) = (Registry::new(apiserver_kinds::all()), Converted::default());
     for Line { resource, mut object } in lines {
         let api_version = meta::api_version(&object).to_owned();
         let (group, version) = meta::split_api_version(&api_version);

@@ -1,17 +1,16 @@
 //! The command line, in kube-apiserver's words wherever it has the same option.
 
-use std::{
-    net::{IpAddr, Ipv4Addr},
-    path::PathBuf,
-    time::Duration,
-};
+use std::net::{IpAddr, Ipv4Addr};
+use std::path::PathBuf;
+use std::time::Duration;
 
+use apiserver_core::{authentication, authorization};
+use apiserver_listeners::gate;
+use apiserver_storage::encryption;
 use clap::{ArgAction, Parser};
 use ipnet::IpNet;
-use keelson_objects::quantity::Quantity;
+use keelson_formats::quantity::Quantity;
 use keelson_process::TelemetryOptions;
-
-use crate::{admission, authentication, authorization, encryption, listeners::gate};
 
 /// Keelson's API server: the Kubernetes API on an etcd v3 store
 #[derive(Debug, Clone, Parser)]
@@ -96,7 +95,7 @@ pub struct Options {
     pub cluster_signing_key_file: Option<PathBuf>,
 
     /// Maximum validity of a certificate that is issued for a CertificateSigningRequest
-    #[arg(long, default_value = "8760h", value_parser = keelson_objects::durations::parse)]
+    #[arg(long, default_value = "8760h", value_parser = keelson_formats::durations::parse)]
     pub cluster_signing_duration: Duration,
 
     /// CIDR range from which Services get their cluster IPs. For dual stack, one of each address family, the primary one first
@@ -164,7 +163,7 @@ pub struct Options {
 
     /// Ports for Services of the types NodePort and LoadBalancer, with both ends.
     #[arg(long, value_name = "FIRST-LAST", default_value_t)]
-    pub(crate) service_node_port_range: crate::port_range::PortRange,
+    pub(crate) service_node_port_range: apiserver_core::port_range::PortRange,
 
     #[command(flatten)]
     pub(crate) authentication: authentication::flags::Flags,
@@ -173,7 +172,7 @@ pub struct Options {
     pub(crate) authorization: authorization::flags::Flags,
 
     #[command(flatten)]
-    pub(crate) admission: admission::flags::Flags,
+    pub(crate) admission: apiserver_admission::flags::Flags,
 
     #[command(flatten)]
     pub(crate) encryption: encryption::flags::Flags,
@@ -200,13 +199,13 @@ pub struct Options {
     /// Where this server has routes to pods: `host`, or the file of a network namespace. Without it, webhooks, extension API servers and
     /// proxies reach pods only through their node agents
     #[arg(long, value_name = "host|PATH")]
-    pub(crate) pod_network: Option<crate::reach::PodNetwork>,
+    pub(crate) pod_network: Option<apiserver_core::settings::PodNetwork>,
 
     #[command(flatten)]
-    pub(crate) monitoring: crate::monitoring::Flags,
+    pub(crate) monitoring: apiserver_listeners::monitoring::Flags,
 
     #[command(flatten)]
-    pub(crate) history: crate::history::Flags,
+    pub(crate) history: apiserver_history::Flags,
 }
 
 impl Options {

@@ -1,40 +1,38 @@
 //! Start-up and end: store, cache, listeners, first objects, in this order, and back.
 
-use std::{net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
 
-use futures::{StreamExt as _, future::LocalBoxFuture, stream::FuturesUnordered};
+use apiserver_admission::quota;
+use apiserver_core::authentication::{Authenticator, Issuer, Verifier};
+use apiserver_core::authorization::Modes;
+use apiserver_core::cache::{Cache, Memory};
+use apiserver_core::cluster::Shared;
+use apiserver_core::metrics::Metrics;
+use apiserver_core::pipeline::{Limits, Pipeline};
+use apiserver_core::registry::Registry;
+use apiserver_core::settings::{Settings, Trusted};
+use apiserver_explain::Explain;
+use apiserver_handlers::aggregation;
+use apiserver_listeners::gate::Gate;
+use apiserver_listeners::monitoring;
+use apiserver_listeners::monitoring::Monitoring;
+use apiserver_storage::encryption::{Encryption, StoredResource};
+use apiserver_storage::{Endpoints, Store, StoreTls};
+use futures::StreamExt as _;
+use futures::future::LocalBoxFuture;
+use futures::stream::FuturesUnordered;
 use ipnet::IpNet;
-use keelson_process::{
-    BoxError, Process,
-    identity::{self, ClientAuth, TlsFiles},
-    supervised,
-};
+use keelson_process::identity::{self, ClientAuth, TlsFiles};
+use keelson_process::{BoxError, Process, supervised};
 
-use crate::{
-    admission, aggregation,
-    authentication::{Authenticator, Issuer, Verifier},
-    authorization::Modes,
-    basics, bootstrap,
-    cache::{Cache, Memory},
-    cluster::Shared,
-    credentials,
-    custom::Custom,
-    encryption::{Encryption, StoredResource},
-    explain::Explain,
-    kinds, last_copies,
-    listeners::{self, gate::Gate},
-    metrics::Metrics,
-    monitoring::{self, Monitoring},
-    options::Options,
-    pipeline::{Limits, Pipeline},
-    quota,
-    reach::Reach,
-    registry::Registry,
-    repair, restored, roles,
-    settings::{Settings, Trusted},
-    storage::{self, Endpoints, Store, StoreTls},
-    survey,
+use crate::controllers::custom::Custom;
+use crate::controllers::{
+    basics, bootstrap, bootstrap_tokens, credentials, last_copies, repair, restored, roles, survey,
 };
+use crate::options::Options;
 
 #[derive(Debug, thiserror::Error)]
 enum Error {
@@ -76,7 +74,7 @@ pub async fn run(options: Options, process: Process, listening: Box<dyn FnOnce(A
         let shutdown = process.shutdown.clone();
         move |cause: String| shutdown.fail(cause)
     };
-    let registry = Registry::new(kinds::all());
+    let registry = Registry::new(apiserver_kinds::all());
     let encryption = Encryption::start(encryption, stored_resources(&registry), &process).await;
     let store = Store::start(store_endpoints(&options)?, fail(&process)).encrypted(encryption);
     let (filled, fill) = tokio::sync::oneshot::channel();
@@ -84,22 +82,16 @@ pub async fn run(options: Options, process: Process, listening: Box<dyn FnOnce(A
         let _ = filled.send(());
     };
     let memory = Memory::new(options.scratch_dir.clone(), options.machine_memory);
-    let cache = Cache::start(&registry, &store, metrics.clone(), memory, store_check, ready, fail(&process));
+    let cache = Cache::start(&registry, &store, &process.metrics, memory, store_check, ready, fail(&process));
     if options.etcd_compaction_interval > 0 {
         let interval = Duration::from_secs(options.etcd_compaction_interval);
-        keelson_process::spawn(crate::storage::compaction::run(store.clone(), cache.clone(), interval));
+        keelson_process::spawn(apiserver_storage::compaction::run(store.clone(), cache.clone(), interval));
     }
     let authorizer = Modes::configured(authorization, &registry, &cache);
     let pipeline = Arc::new(Pipeline {
-        shared: pipeline_parts.assemble(
-            &options,
-            registry,
-            store,
-            cache,
-            authorizer,
-            Reach::new(options.pod_network.clone()),
-        ),
-        admission: admission::configured_chain(admission),
+        shared: pipeline_parts.assemble(&options, registry, store, cache, authorizer),
+        admission: apiserver_admission::configured_chain(admission),
+        handlers: apiserver_handlers::all(),
         metrics,
         limits: Limits::new(options.max_requests_inflight, options.max_mutating_requests_inflight),
     });
@@ -110,7 +102,7 @@ pub async fn run(options: Options, process: Process, listening: Box<dyn FnOnce(A
     }
     if !options.skip_encryption_check {
         let own = SocketAddr::new(options.advertised(), options.secure_port);
-        listeners::peer_encryption::at_start(&pipeline.store, own, &process.shutdown).await;
+        apiserver_listeners::peer_encryption::at_start(&pipeline.store, own, &process.shutdown).await;
         if process.shutdown.has_begun() {
             return Ok(());
         }
@@ -127,8 +119,9 @@ pub async fn run(options: Options, process: Process, listening: Box<dyn FnOnce(A
         () = process.shutdown.begun() => return Ok(()),
     };
 
-    let history =
-        history.map(|config| crate::history::History::new(config, &cluster, crate::custom::kinds_of, &process.metrics));
+    let history = history.map(|config| {
+        apiserver_history::History::new(config, &cluster, crate::controllers::custom::kinds_of, &process.metrics)
+    });
     gate.history = history.clone();
     let gate = Gate::new(pipeline.clone(), gate);
     let files = TlsFiles::new(&options.client_ca_file, &options.tls_cert_file, &options.tls_private_key_file);
@@ -138,10 +131,10 @@ pub async fn run(options: Options, process: Process, listening: Box<dyn FnOnce(A
         workers => workers,
     };
     let address = SocketAddr::new(options.bind_address, options.secure_port);
-    let mut rest = listeners::rest::Listener::bind(address, tls, gate.clone(), process.clone(), workers)
+    let mut rest = apiserver_listeners::rest::Listener::bind(address, tls, gate.clone(), process.clone(), workers)
         .map_err(|error| Error::Bind(address, error))?;
     let address = SocketAddr::new(options.bind_address, options.grpc_port);
-    let grpc = listeners::grpc::serve(address, &files, gate.clone(), process.shutdown.clone()).await?;
+    let grpc = apiserver_listeners::grpc::serve(address, &files, gate.clone(), process.shutdown.clone()).await?;
     monitoring::stored::register(&process.metrics, &pipeline);
     let monitoring =
         Monitoring::open(gate.clone(), options.monitoring.clone().relays(), (options.bind_address, &files))
@@ -156,9 +149,13 @@ pub async fn run(options: Options, process: Process, listening: Box<dyn FnOnce(A
         Box::pin(rest.keep()),
         Box::pin(supervised!("custom-resources", custom.keep())),
         Box::pin(gate.keep(|| fairness_check.set_ok())),
-        Box::pin(pipeline.authenticator.keep(&cluster)),
+        Box::pin(pipeline.authenticator.keep(&pipeline.store, &pipeline.settings.service_account_issuer)),
+        Box::pin(supervised!(
+            "bootstrap-tokens",
+            bootstrap_tokens::keep(&cluster, pipeline.authenticator.accepts_bootstrap_tokens())
+        )),
         Box::pin(supervised!("system-objects", bootstrap::keep(&pipeline, || objects_check.set_ok()))),
-        Box::pin(supervised!("kubernetes-endpoints", crate::peers::keep(&pipeline, options.virtual_ip))),
+        Box::pin(supervised!("kubernetes-endpoints", apiserver_listeners::peers::keep(&pipeline, options.virtual_ip))),
         Box::pin(supervised!("virtual-ip-health", virtual_ip.keep(&process.health))),
         Box::pin(supervised!("default-objects", basics::keep(&cluster))),
         Box::pin(supervised!("metrics-ports", monitoring.keep())),
@@ -171,21 +168,21 @@ pub async fn run(options: Options, process: Process, listening: Box<dyn FnOnce(A
         Box::pin(supervised!("image-copies", apiserver_handlers::images::keep(&cluster))),
         Box::pin(supervised!("cluster-roles", roles::keep(&cluster, || roles_check.set_ok()))),
         Box::pin(supervised!("quota-usage", quota::recount::keep(&cluster))),
-        Box::pin(supervised!("history", crate::history::record(history.as_ref(), &cluster))),
-        Box::pin(supervised!("history-backfill", crate::history::backfill(history.as_ref(), &cluster))),
+        Box::pin(supervised!("history", apiserver_history::record(history.as_ref(), &cluster))),
+        Box::pin(supervised!("history-backfill", apiserver_history::backfill(history.as_ref(), &cluster))),
     ];
     tokio::select! {
         () = FuturesUnordered::from_iter(actors).collect::<()>() => {}
         () = process.shutdown.begun() => {}
     }
-    tokio::join!(virtual_ip.hand_over(), crate::peers::leave(&pipeline));
+    tokio::join!(virtual_ip.hand_over(), apiserver_listeners::peers::leave(&pipeline));
     rest.stop().await;
     gate.finish().await;
-    crate::history::finish(history.as_ref(), &cluster).await;
+    apiserver_history::finish(history.as_ref(), &cluster).await;
     Ok(())
 }
 
-fn store_endpoints(options: &Options) -> Result<Endpoints, storage::ConfigurationError> {
+fn store_endpoints(options: &Options) -> Result<Endpoints, apiserver_storage::ConfigurationError> {
     let tls = StoreTls {
         ca: options.etcd_cafile.clone(),
         certificate: options.etcd_certfile.clone(),
@@ -197,7 +194,7 @@ fn store_endpoints(options: &Options) -> Result<Endpoints, storage::Configuratio
 /// Connects to the store, for a run that serves nothing.
 pub(crate) async fn open_store(options: &Options, process: &Process) -> Result<Store, BoxError> {
     let config = options.encryption.load()?;
-    let encryption = Encryption::start(config, stored_resources(&Registry::new(kinds::all())), process).await;
+    let encryption = Encryption::start(config, stored_resources(&Registry::new(apiserver_kinds::all())), process).await;
     Ok(Store::start(store_endpoints(options)?, drop).encrypted(encryption))
 }
 
@@ -245,7 +242,6 @@ impl Parts {
         store: Store,
         cache: Arc<Cache>,
         authorizer: Modes,
-        reach: Reach,
     ) -> Shared {
         let settings = Settings {
             service_cidr: self.service_cidrs.0,
@@ -259,6 +255,7 @@ impl Parts {
             node_client: node_client(options),
             proxy_client: proxy_client(options),
             trusted: self.trusted,
+            pod_network: options.pod_network.clone(),
         };
         Shared {
             authenticator: self.authenticator,
@@ -268,7 +265,7 @@ impl Parts {
             store,
             cache,
             issuer: self.issuer,
-            reach,
+            clients: Default::default(),
         }
     }
 }
@@ -299,4 +296,26 @@ fn node_client(options: &Options) -> Option<TlsFiles> {
     let key = options.kubelet_client_key.as_ref()?;
     let ca = options.kubelet_certificate_authority.as_ref().unwrap_or(&options.client_ca_file);
     Some(TlsFiles::new(ca, certificate, key))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn exactly_the_virtual_kinds_and_the_special_subresources_have_handlers() {
+        use apiserver_core::registry::Action;
+
+        let handlers = apiserver_handlers::all();
+        for kind in apiserver_kinds::all() {
+            assert_eq!(handlers.exchange(&kind, "").is_some(), kind.is_virtual, "{kind:?}");
+            for subresource in &kind.subresources {
+                let (name, action) = (subresource.name, &subresource.action);
+                let found = (handlers.exchange(&kind, name).is_some(), handlers.connect(&kind, name).is_some());
+                assert_eq!(
+                    found,
+                    (matches!(action, Action::Exchange), matches!(action, Action::Connect)),
+                    "{kind:?} {name}"
+                );
+            }
+        }
+    }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use clap::{ArgAction, Parser};
 use ipnet::IpNet;
 use keelson_client::leader::{LeaderOptions, unique_identity};
-use keelson_objects::durations;
+use keelson_formats::durations;
 use keelson_process::TelemetryOptions;
 
 /// Runs the controllers of a cluster.

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use clap::Parser;
 use ipnet::IpNet;
-use keelson_objects::durations;
-use keelson_objects::quantity::Quantity;
+use keelson_formats::durations;
+use keelson_formats::quantity::Quantity;
 use keelson_process::TelemetryOptions;
 use serde_json::{Value, json};
 

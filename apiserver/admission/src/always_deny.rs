@@ -1,11 +1,11 @@
 //! AlwaysDeny: every write is refused. Upstream keeps it for tests.
 
+use apiserver_core::pipeline::{Attributes, Operation, Plugin};
+use apiserver_core::registry::Kind;
 use async_trait::async_trait;
 use keelson_objects::status::StatusError;
 
 use super::forbidden;
-use crate::pipeline::{Attributes, Operation, Plugin};
-use crate::registry::Kind;
 
 pub struct AlwaysDeny;
 

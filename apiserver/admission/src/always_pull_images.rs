@@ -4,16 +4,16 @@
 
 use std::collections::HashSet;
 
+use apiserver_core::pipeline::{Attributes, Operation, Plugin};
+use apiserver_core::registry::Kind;
+use apiserver_validation::fields::Fields;
+use apiserver_validation::pods::references::CONTAINER_LISTS;
 use async_trait::async_trait;
 use keelson_objects::field::{FieldError, Path};
 use keelson_objects::status::StatusError;
 use serde_json::Value;
 
 use super::{EPHEMERAL_CONTAINERS, forbidden, is_pod_write};
-use crate::fields::Fields;
-use crate::pipeline::{Attributes, Operation, Plugin};
-use crate::pods::references::CONTAINER_LISTS;
-use crate::registry::Kind;
 
 pub struct AlwaysPullImages;
 

@@ -1,10 +1,10 @@
 //! AdmissionRequest: what webhooks and policies learn of a request.
 
-use keelson_objects::{meta, status::StatusError};
+use apiserver_core::pipeline::Attributes;
+use apiserver_core::registry::Kind;
+use keelson_objects::meta;
+use keelson_objects::status::StatusError;
 use serde_json::{Value, json};
-
-use crate::pipeline::Attributes;
-use crate::registry::Kind;
 
 /// Without `uid`, `object` and `oldObject`. `kind` is what the objects are shown as.
 pub fn admission_request(attributes: &Attributes<'_>, kind: &Kind) -> Value {

@@ -7,12 +7,13 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use keelson_objects::{meta, status::StatusError};
+use apiserver_core::cache;
+use apiserver_core::cache::Entry;
+use apiserver_core::cluster::Cluster;
+use apiserver_core::registry::Kind;
+use keelson_objects::meta;
+use keelson_objects::status::StatusError;
 use serde_json::Value;
-
-use crate::cache::{self, Entry};
-use crate::cluster::Cluster;
-use crate::registry::Kind;
 
 tokio::task_local! {
     static ASSUMED: Arc<Assumed>;

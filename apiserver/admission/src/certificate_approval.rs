@@ -1,12 +1,12 @@
 //! CertificateApproval: who approves or denies a request needs the verb `approve` on its signer.
 
+use apiserver_core::certificates::{is_request, permit};
+use apiserver_core::pipeline::{Attributes, Operation, Plugin};
+use apiserver_core::registry::Kind;
 use async_trait::async_trait;
 use keelson_objects::status::StatusError;
 
 use super::forbidden;
-use crate::certificates::{is_request, permit};
-use crate::pipeline::{Attributes, Operation, Plugin};
-use crate::registry::Kind;
 
 pub struct CertificateApproval;
 

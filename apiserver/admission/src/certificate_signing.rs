@@ -1,13 +1,13 @@
 //! CertificateSigning: who changes a request's status needs the verb `sign` on its signer.
 
+use apiserver_core::certificates::{is_request, permit};
+use apiserver_core::pipeline::{Attributes, Operation, Plugin};
+use apiserver_core::registry::Kind;
+use apiserver_validation::fields::{Fields, same_as};
 use async_trait::async_trait;
 use keelson_objects::status::StatusError;
 
 use super::forbidden;
-use crate::certificates::{is_request, permit};
-use crate::fields::{Fields, same_as};
-use crate::pipeline::{Attributes, Operation, Plugin};
-use crate::registry::Kind;
 
 pub struct CertificateSigning;
 

@@ -1,14 +1,15 @@
 //! CertificateSubjectRestriction: nobody asks for a certificate of `system:masters`, whose rights cannot be taken back.
 
+use apiserver_core::certificates::signers::CLIENT;
+use apiserver_core::certificates::{SigningRequest, is_request};
+use apiserver_core::pipeline::{Attributes, Operation, Plugin};
+use apiserver_core::registry::Kind;
+use apiserver_core::user::User;
+use apiserver_validation::fields::Fields;
 use async_trait::async_trait;
 use keelson_objects::status::StatusError;
 
 use super::forbidden;
-use crate::certificates::{SigningRequest, is_request, signers::CLIENT};
-use crate::fields::Fields;
-use crate::pipeline::{Attributes, Operation, Plugin};
-use crate::registry::Kind;
-use crate::user::User;
 
 pub struct CertificateSubjectRestriction;
 

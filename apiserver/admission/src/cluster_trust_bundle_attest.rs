@@ -1,13 +1,13 @@
 //! ClusterTrustBundleAttest: writing the ClusterTrustBundle of a signer takes the verb `attest` on that signer.
 
+use apiserver_core::certificates::{GROUP, permit};
+use apiserver_core::pipeline::{Attributes, Operation, Plugin};
+use apiserver_core::registry::Kind;
+use apiserver_validation::fields::{Fields, same};
 use async_trait::async_trait;
 use keelson_objects::status::StatusError;
 
 use super::forbidden;
-use crate::certificates::{GROUP, permit};
-use crate::fields::{Fields, same};
-use crate::pipeline::{Attributes, Operation, Plugin};
-use crate::registry::Kind;
 
 /// What pods and clients rely on. The garbage collector may change owners and finalizers without the verb.
 const ATTESTED: [&[&str]; 3] = [&["spec"], &["metadata", "labels"], &["metadata", "annotations"]];

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use apiserver_validation::config_file;
+use apiserver_validation::config_file::Error;
+use apiserver_validation::fields::{Fields, FieldsMut};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-
-use crate::config_file::{self, Error};
-use crate::fields::{Fields, FieldsMut};
 
 const VERSIONS: [&str; 2] = ["apiserver.config.k8s.io/v1", "apiserver.k8s.io/v1alpha1"];
 /// Plugins whose settings may be the whole file, from before there was an AdmissionConfiguration, and their keys in it.

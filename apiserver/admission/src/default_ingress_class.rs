@@ -1,14 +1,14 @@
 //! DefaultIngressClass: an Ingress that names no class gets the default one, if there is one.
 
+use apiserver_core::pipeline::{Attributes, Operation, Plugin};
+use apiserver_core::registry::Kind;
+use apiserver_validation::fields::{Fields, FieldsMut};
 use async_trait::async_trait;
-use keelson_objects::keys;
-use keelson_objects::{meta, status::StatusError};
+use keelson_objects::status::StatusError;
+use keelson_objects::{keys, meta};
 use serde_json::Value;
 
 use super::{assumed, youngest};
-use crate::fields::{Fields, FieldsMut};
-use crate::pipeline::{Attributes, Operation, Plugin};
-use crate::registry::Kind;
 
 const GROUP: &str = "networking.k8s.io";
 const IS_DEFAULT: &str = "ingressclass.kubernetes.io/is-default-class";

@@ -1,15 +1,15 @@
 //! DefaultStorageClass: a claim that names no class gets the default one, if there is one.
 
+use apiserver_core::pipeline::{Attributes, Operation, Plugin};
+use apiserver_core::registry::Kind;
+use apiserver_validation::fields::{Fields, FieldsMut};
+use apiserver_validation::storage::is_default_class;
 use async_trait::async_trait;
 use keelson_objects::status::StatusError;
 use keelson_objects::storage::BETA_CLASS;
 use serde_json::Value;
 
 use super::{assumed, is_claim, youngest};
-use crate::fields::{Fields, FieldsMut};
-use crate::pipeline::{Attributes, Operation, Plugin};
-use crate::registry::Kind;
-use crate::validation::storage::is_default_class;
 
 pub struct DefaultStorageClass;
 

@@ -5,6 +5,11 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Duration;
 
+use apiserver_core::authorization::aggregate;
+use apiserver_core::expiring::Expiring;
+use apiserver_core::pipeline::{Attributes, Operation, Plugin};
+use apiserver_core::registry::Kind;
+use apiserver_validation::fields::Fields;
 use async_trait::async_trait;
 use keelson_objects::status::StatusError;
 use keelson_process::TokenBucket;
@@ -13,11 +18,6 @@ use serde::Deserialize;
 use tokio::time::Instant;
 
 use super::configuration::Configuration;
-use crate::authorization::aggregate;
-use crate::expiring::Expiring;
-use crate::fields::Fields;
-use crate::pipeline::{Attributes, Operation, Plugin};
-use crate::registry::Kind;
 
 const VERSION: &str = "eventratelimit.admission.k8s.io/v1alpha1";
 const DEFAULT_CACHE_SIZE: u32 = 4096;

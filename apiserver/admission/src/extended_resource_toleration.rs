@@ -2,15 +2,15 @@
 
 use std::collections::BTreeSet;
 
+use apiserver_core::pipeline::{Attributes, Operation, Plugin};
+use apiserver_core::registry::Kind;
+use apiserver_validation::fields::{Fields, FieldsMut};
+use apiserver_validation::quantities::is_extended;
 use async_trait::async_trait;
 use keelson_objects::status::StatusError;
 use serde_json::json;
 
 use super::is_pod_write;
-use crate::fields::{Fields, FieldsMut};
-use crate::pipeline::{Attributes, Operation, Plugin};
-use crate::registry::Kind;
-use crate::validation::quantities::is_extended;
 
 pub struct ExtendedResourceToleration;
 

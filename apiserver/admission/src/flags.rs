@@ -2,10 +2,11 @@
 
 use std::path::PathBuf;
 
+use apiserver_core::pipeline::Chain;
+use apiserver_validation::config_file::Error;
+
 use super::configuration;
 use super::registration::{PLUGINS, Runs, WITHOUT_EFFECT, check_name};
-use crate::config_file::Error;
-use crate::pipeline::Chain;
 
 #[derive(Debug, Clone, Default, clap::Args)]
 #[group(id = "admission")]

@@ -1,12 +1,12 @@
 //! LimitPodHardAntiAffinityTopology: a pod may keep others off its node, but not out of a whole zone.
 
+use apiserver_core::pipeline::{Attributes, Operation, Plugin};
+use apiserver_core::registry::Kind;
+use apiserver_validation::fields::Fields;
 use async_trait::async_trait;
 use keelson_objects::status::StatusError;
 
 use super::{forbidden, is_pod_write};
-use crate::fields::Fields;
-use crate::pipeline::{Attributes, Operation, Plugin};
-use crate::registry::Kind;
 
 const HOSTNAME: &str = "kubernetes.io/hostname";
 

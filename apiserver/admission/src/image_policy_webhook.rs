@@ -7,6 +7,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use apiserver_core::expiring::Expiring;
+use apiserver_core::outbound::ConfiguredWebhook;
+use apiserver_core::pipeline::{Attributes, Operation, Plugin};
+use apiserver_core::registry::Kind;
+use apiserver_validation::fields::{Fields, FieldsMut};
 use async_trait::async_trait;
 use bytes::Bytes;
 use keelson_objects::status::StatusError;
@@ -16,11 +21,6 @@ use sha2::{Digest, Sha256};
 
 use super::configuration::Configuration;
 use super::{EPHEMERAL_CONTAINERS, annotate, forbidden, is_pod_write};
-use crate::expiring::Expiring;
-use crate::fields::{Fields, FieldsMut};
-use crate::pipeline::{Attributes, Operation, Plugin};
-use crate::reach::ConfiguredWebhook;
-use crate::registry::Kind;
 
 const AUDIT_PREFIX: &str = "imagepolicywebhook.image-policy.k8s.io";
 /// For all attempts together.

@@ -54,25 +54,14 @@ mod validating_admission_policy;
 mod validating_admission_webhook;
 mod webhooks;
 
-use apiserver_core::{
-    audit, authorization, cache, certificates, cluster, defaults, expiring, metrics, pipeline, reach, registry,
-    request_info, user,
-};
-use apiserver_expressions as expressions;
-use apiserver_handlers::aggregation;
-use apiserver_storage as storage;
-use apiserver_validation::{self as validation, amounts, config_file, fields, pods};
+use std::cmp::Reverse;
+use std::sync::Arc;
 
-use std::{cmp::Reverse, sync::Arc};
-
-use keelson_objects::{
-    meta,
-    status::{GroupResource, StatusError},
-};
+use apiserver_core::cache::Entry;
+use apiserver_core::pipeline::{Attributes, Chain, Operation};
+use keelson_objects::meta;
+use keelson_objects::status::{GroupResource, StatusError};
 use serde_json::Value;
-
-use crate::cache::Entry;
-use crate::pipeline::{Attributes, Chain, Operation};
 
 /// The name of the pod subresource that adds ephemeral containers.
 const EPHEMERAL_CONTAINERS: &str = "ephemeralcontainers";
@@ -97,7 +86,7 @@ fn forbidden(attributes: &Attributes<'_>, why: impl std::fmt::Display) -> Status
 
 /// Adds `PREFIX/KEY` to the request's audit event, if one is being made.
 fn annotate(prefix: &str, key: &str, value: impl FnOnce() -> String) {
-    crate::audit::annotate(&format!("{prefix}/{key}"), value);
+    apiserver_core::audit::annotate(&format!("{prefix}/{key}"), value);
 }
 
 /// Looks up the Namespace of the request's object. Fails with NotFound if it does not exist.
@@ -111,20 +100,20 @@ fn youngest<'a>(classes: impl Iterator<Item = &'a Value>) -> Option<&'a str> {
     classes.map(|class| (Reverse(meta::creation_timestamp(class)), meta::name(class))).min().map(|(_, name)| name)
 }
 
-fn is_namespace(kind: &crate::registry::Kind) -> bool {
+fn is_namespace(kind: &apiserver_core::registry::Kind) -> bool {
     kind.group.is_empty() && kind.resource == "namespaces"
 }
 
-fn is_pod(kind: &crate::registry::Kind) -> bool {
+fn is_pod(kind: &apiserver_core::registry::Kind) -> bool {
     kind.group.is_empty() && kind.resource == "pods"
 }
 
 /// Returns true for a create or an update of a pod.
-fn is_pod_write(operation: Operation, kind: &crate::registry::Kind) -> bool {
+fn is_pod_write(operation: Operation, kind: &apiserver_core::registry::Kind) -> bool {
     is_pod(kind) && matches!(operation, Operation::Create | Operation::Update)
 }
 
 /// Returns true if the kind is PersistentVolumeClaim.
-fn is_claim(kind: &crate::registry::Kind) -> bool {
+fn is_claim(kind: &apiserver_core::registry::Kind) -> bool {
     kind.group.is_empty() && kind.resource == "persistentvolumeclaims"
 }

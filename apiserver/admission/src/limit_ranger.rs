@@ -3,16 +3,19 @@
 
 use std::sync::Arc;
 
+use apiserver_core::cache::Entry;
+use apiserver_core::pipeline::{Attributes, Operation, Plugin};
+use apiserver_core::registry::Kind;
+use apiserver_validation::amounts;
+use apiserver_validation::amounts::Amounts;
+use apiserver_validation::fields::{Fields, FieldsMut};
 use async_trait::async_trait;
-use keelson_objects::{meta, quantity::Quantity, status::StatusError};
+use keelson_formats::quantity::Quantity;
+use keelson_objects::meta;
+use keelson_objects::status::StatusError;
 use serde_json::Value;
 
 use super::{assumed, forbidden, is_pod};
-use crate::amounts::{self, Amounts};
-use crate::cache::Entry;
-use crate::fields::{Fields, FieldsMut};
-use crate::pipeline::{Attributes, Operation, Plugin};
-use crate::registry::Kind;
 
 const ANNOTATION: &str = "kubernetes.io/limit-ranger";
 const CLAIM: &str = "PersistentVolumeClaim";
@@ -189,8 +192,9 @@ fn aggregate(problems: &[String]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::json;
+
+    use super::*;
 
     #[test]
     fn containers_get_what_they_do_not_ask_for() {

@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
-use keelson_objects::{selector::label, status::StatusError};
+use apiserver_core::pipeline::{Attributes, Operation};
+use apiserver_core::registry::Kind;
+use apiserver_validation::fields::Fields;
+use keelson_objects::selector::label;
+use keelson_objects::status::StatusError;
 use serde_json::Value;
 
 use crate::assumed;
-use crate::fields::Fields;
-use crate::pipeline::{Attributes, Operation};
-use crate::registry::Kind;
 
 const CONFIGURATIONS: &str = "admissionregistration.k8s.io";
 

@@ -2,19 +2,21 @@
 
 use std::time::{Duration, Instant};
 
+use apiserver_core::cluster::Cluster;
+use apiserver_core::pipeline::{Attributes, Operation, Plugin, conform};
+use apiserver_core::reach::Webhook;
+use apiserver_core::registry::Kind;
+use apiserver_validation::fields::{Fields, FieldsMut};
 use async_trait::async_trait;
-use keelson_objects::{managed_fields::Entries, patch, status::StatusError};
+use keelson_objects::managed_fields::Entries;
+use keelson_objects::patch;
+use keelson_objects::status::StatusError;
 use serde_json::{Value, json};
 
 use super::asked::converted;
 use super::matching::is_configuration;
 use super::seen::holds;
 use super::webhooks::{Failure, Hook, Hooks, Verdict, call};
-use crate::cluster::Cluster;
-use crate::fields::{Fields, FieldsMut};
-use crate::pipeline::{Attributes, Operation, Plugin, conform};
-use crate::reach::Webhook;
-use crate::registry::Kind;
 
 const NAME: &str = "MutatingAdmissionWebhook";
 const CONFIGURATIONS: &str = "mutatingwebhookconfigurations";
@@ -57,7 +59,7 @@ impl Plugin for MutatingAdmissionWebhook {
             let round = u8::from(attributes.rounds.is_second());
             let audit_key = format!("mutation.webhook.admission.k8s.io/round_{round}_index_{index}");
             let has_changed = ask(hook, attributes, &kind, left, &audit_key).await;
-            crate::audit::annotate(&audit_key, || {
+            apiserver_core::audit::annotate(&audit_key, || {
                 let mutated = matches!(has_changed, Ok(true));
                 json!({ "configuration": hook.configuration, "webhook": hook.name, "mutated": mutated }).to_string()
             });

@@ -1,12 +1,13 @@
 //! NamespaceAutoProvision: a namespace is created with the first object in it.
 
+use apiserver_core::pipeline::{Attributes, Operation, Plugin};
+use apiserver_core::registry::Kind;
+use apiserver_core::request::Request;
 use async_trait::async_trait;
 use keelson_objects::status::StatusError;
 use serde_json::json;
 
 use super::forbidden;
-use crate::pipeline::{Attributes, Operation, Plugin, Request};
-use crate::registry::Kind;
 
 pub struct NamespaceAutoProvision;
 

@@ -1,11 +1,11 @@
 //! NamespaceExists: nothing is written in a namespace that does not exist. NamespaceLifecycle does this and more.
 
+use apiserver_core::pipeline::{Attributes, Operation, Plugin};
+use apiserver_core::registry::Kind;
 use async_trait::async_trait;
 use keelson_objects::status::StatusError;
 
 use super::namespace_of;
-use crate::pipeline::{Attributes, Operation, Plugin};
-use crate::registry::Kind;
 
 pub struct NamespaceExists;
 

@@ -1,12 +1,12 @@
 //! NamespaceLifecycle: nothing is made in a namespace that does not exist or that is going, and the system's own
 //! namespaces stay.
 
+use apiserver_core::pipeline::{Attributes, Operation, Plugin};
+use apiserver_core::registry::Kind;
 use async_trait::async_trait;
 use keelson_objects::status::StatusError;
 
 use super::{forbidden, is_namespace, namespace_of};
-use crate::pipeline::{Attributes, Operation, Plugin};
-use crate::registry::Kind;
 
 const IMMORTAL: [&str; 3] = ["default", "kube-system", "kube-public"];
 

@@ -3,15 +3,16 @@
 
 use std::collections::HashSet;
 
+use apiserver_core::pipeline::{Attributes, Operation, Plugin};
+use apiserver_core::registry::Kind;
+use apiserver_core::request_info::RequestInfo;
+use apiserver_validation::fields::Fields;
 use async_trait::async_trait;
-use keelson_objects::{meta, status::StatusError};
+use keelson_objects::meta;
+use keelson_objects::status::StatusError;
 use serde_json::Value;
 
 use super::{forbidden, is_pod};
-use crate::fields::Fields;
-use crate::pipeline::{Attributes, Operation, Plugin};
-use crate::registry::Kind;
-use crate::request_info::RequestInfo;
 
 pub struct OwnerReferencesPermissionEnforcement;
 
@@ -33,7 +34,7 @@ impl Plugin for OwnerReferencesPermissionEnforcement {
             return Ok(());
         }
         if attributes.operation == Operation::Update {
-            let delete = RequestInfo { verb: "delete", ..RequestInfo::of(attributes.request) };
+            let delete = RequestInfo { verb: "delete", ..attributes.request.info() };
             require(attributes, &delete, "cannot set an ownerRef on a resource you can't delete").await?;
         }
         let blocks = |owner: &&Value| owner.flag("blockOwnerDeletion") == Some(true);

@@ -1,14 +1,14 @@
 //! PersistentVolumeClaimResize: a claim grows only where its class says that volumes can.
 
+use apiserver_core::pipeline::{Attributes, Operation, Plugin};
+use apiserver_core::registry::Kind;
+use apiserver_validation::fields::Fields;
+use apiserver_validation::{quantity_of, storage};
 use async_trait::async_trait;
 use keelson_objects::status::StatusError;
 use serde_json::Value;
 
 use super::{assumed, forbidden, is_claim};
-use crate::fields::Fields;
-use crate::pipeline::{Attributes, Operation, Plugin};
-use crate::registry::Kind;
-use crate::validation::{quantity_of, storage};
 
 const SIZE: &[&str] = &["spec", "resources", "requests", "storage"];
 

@@ -2,15 +2,16 @@
 
 use std::collections::BTreeMap;
 
+use apiserver_core::pipeline::{Attributes, Operation, Plugin};
+use apiserver_core::registry::Kind;
+use apiserver_validation::fields::{Fields, FieldsMut};
 use async_trait::async_trait;
-use keelson_objects::{meta, names, status::StatusError};
+use keelson_objects::status::StatusError;
+use keelson_objects::{meta, names};
 use serde::Deserialize;
 
 use super::configuration::Configuration;
 use super::{forbidden, is_pod, namespace_of};
-use crate::fields::{Fields, FieldsMut};
-use crate::pipeline::{Attributes, Operation, Plugin};
-use crate::registry::Kind;
 
 const ANNOTATION: &str = "scheduler.alpha.kubernetes.io/node-selector";
 const CLUSTER_DEFAULT: &str = "clusterDefaultNodeSelector";

@@ -1,19 +1,21 @@
 //! PodTolerationRestriction: pods get default tolerations, and may have only allowed ones. Annotations of the namespace take
 //! the place of the cluster's settings.
 
+use apiserver_core::pipeline::{Attributes, Operation, Plugin};
+use apiserver_core::registry::Kind;
+use apiserver_validation::fields::{Fields, FieldsMut};
+use apiserver_validation::pods::qos;
+use apiserver_validation::pods::tolerations::validate_tolerations;
+use apiserver_validation::{Errors, Path};
 use async_trait::async_trait;
-use keelson_objects::{field, meta, status::StatusError};
+use keelson_objects::status::StatusError;
+use keelson_objects::{field, meta};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use super::configuration::Configuration;
 use super::tolerations::{covers, merged};
 use super::{forbidden, is_pod_write, namespace_of};
-use crate::fields::{Fields, FieldsMut};
-use crate::pipeline::{Attributes, Operation, Plugin};
-use crate::pods::{qos, tolerations::validate_tolerations};
-use crate::registry::Kind;
-use crate::validation::{Errors, Path};
 
 const VERSION: &str = "podtolerationrestriction.admission.k8s.io/v1alpha1";
 const DEFAULTS: &str = "scheduler.alpha.kubernetes.io/defaultTolerations";

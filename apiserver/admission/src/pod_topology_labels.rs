@@ -1,13 +1,14 @@
 //! PodTopologyLabels: a pod that gets its node gets the labels of the node's zone and region, which it can then read by the
 //! downward API without the right to read nodes (KEP-4742).
 
+use apiserver_core::pipeline::{Attributes, Operation, Plugin};
+use apiserver_core::registry::Kind;
+use apiserver_validation::fields::{Fields, FieldsMut};
 use async_trait::async_trait;
-use keelson_objects::{selector::label::Labels, status::StatusError};
+use keelson_objects::selector::label::Labels;
+use keelson_objects::status::StatusError;
 
 use super::is_pod;
-use crate::fields::{Fields, FieldsMut};
-use crate::pipeline::{Attributes, Operation, Plugin};
-use crate::registry::Kind;
 
 const LABELS: [&str; 2] = ["topology.kubernetes.io/region", "topology.kubernetes.io/zone"];
 

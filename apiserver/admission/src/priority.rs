@@ -2,17 +2,17 @@
 
 use std::sync::Arc;
 
+use apiserver_core::cache::Entry;
+use apiserver_core::cluster::Cluster;
+use apiserver_core::defaults::priority_classes::SYSTEM;
+use apiserver_core::pipeline::{Attributes, Operation, Plugin};
+use apiserver_core::registry::Kind;
+use apiserver_validation::fields::{Fields, FieldsMut};
 use async_trait::async_trait;
 use keelson_objects::status::StatusError;
 use serde_json::Value;
 
 use super::{assumed, forbidden, is_pod};
-use crate::cache::Entry;
-use crate::cluster::Cluster;
-use crate::defaults::priority_classes::SYSTEM;
-use crate::fields::{Fields, FieldsMut};
-use crate::pipeline::{Attributes, Operation, Plugin};
-use crate::registry::Kind;
 
 const GROUP: &str = "scheduling.k8s.io";
 const CLASSES: &str = "priorityclasses";
@@ -139,8 +139,9 @@ fn resolve(pod: &mut Value, class: Option<Class>) -> Result<(), String> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::json;
+
+    use super::*;
 
     #[test]
     fn classes_become_numbers() {

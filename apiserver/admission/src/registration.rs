@@ -2,28 +2,47 @@
 
 use std::sync::Arc;
 
+use apiserver_core::pipeline::Plugin;
+
+use super::always_deny::AlwaysDeny;
+use super::always_pull_images::AlwaysPullImages;
+use super::certificate_approval::CertificateApproval;
+use super::certificate_signing::CertificateSigning;
+use super::certificate_subject_restriction::CertificateSubjectRestriction;
+use super::cluster_trust_bundle_attest::ClusterTrustBundleAttest;
 use super::configuration::Configuration;
-use super::{
-    always_deny::AlwaysDeny, always_pull_images::AlwaysPullImages, certificate_approval::CertificateApproval,
-    certificate_signing::CertificateSigning, certificate_subject_restriction::CertificateSubjectRestriction,
-    cluster_trust_bundle_attest::ClusterTrustBundleAttest, default_ingress_class::DefaultIngressClass,
-    default_storage_class::DefaultStorageClass, default_toleration_seconds::DefaultTolerationSeconds,
-    deny_service_external_ips::DenyServiceExternalIps, event_rate_limit::EventRateLimit,
-    extended_resource_toleration::ExtendedResourceToleration, hard_anti_affinity::LimitPodHardAntiAffinityTopology,
-    image_policy_webhook::ImagePolicyWebhook, limit_ranger::LimitRanger,
-    mutating_admission_policy::MutatingAdmissionPolicy, mutating_admission_webhook::MutatingAdmissionWebhook,
-    namespace_auto_provision::NamespaceAutoProvision, namespace_exists::NamespaceExists,
-    namespace_lifecycle::NamespaceLifecycle, node_restriction::NodeRestriction,
-    owner_references::OwnerReferencesPermissionEnforcement,
-    persistent_volume_claim_resize::PersistentVolumeClaimResize, pod_certificate_signing::PodCertificateSigning,
-    pod_node_selector::PodNodeSelector, pod_security::PodSecurity,
-    pod_toleration_restriction::PodTolerationRestriction, pod_topology_labels::PodTopologyLabels, priority::Priority,
-    resource_quota::ResourceQuota, role_escalation::RoleEscalation, runtime_class::RuntimeClass,
-    service_account::ServiceAccount, storage_object_in_use_protection::StorageObjectInUseProtection,
-    taint_nodes_by_condition::TaintNodesByCondition, undeleted_claim::UndeletedClaim,
-    validating_admission_policy::ValidatingAdmissionPolicy, validating_admission_webhook::ValidatingAdmissionWebhook,
-};
-use crate::pipeline::Plugin;
+use super::default_ingress_class::DefaultIngressClass;
+use super::default_storage_class::DefaultStorageClass;
+use super::default_toleration_seconds::DefaultTolerationSeconds;
+use super::deny_service_external_ips::DenyServiceExternalIps;
+use super::event_rate_limit::EventRateLimit;
+use super::extended_resource_toleration::ExtendedResourceToleration;
+use super::hard_anti_affinity::LimitPodHardAntiAffinityTopology;
+use super::image_policy_webhook::ImagePolicyWebhook;
+use super::limit_ranger::LimitRanger;
+use super::mutating_admission_policy::MutatingAdmissionPolicy;
+use super::mutating_admission_webhook::MutatingAdmissionWebhook;
+use super::namespace_auto_provision::NamespaceAutoProvision;
+use super::namespace_exists::NamespaceExists;
+use super::namespace_lifecycle::NamespaceLifecycle;
+use super::node_restriction::NodeRestriction;
+use super::owner_references::OwnerReferencesPermissionEnforcement;
+use super::persistent_volume_claim_resize::PersistentVolumeClaimResize;
+use super::pod_certificate_signing::PodCertificateSigning;
+use super::pod_node_selector::PodNodeSelector;
+use super::pod_security::PodSecurity;
+use super::pod_toleration_restriction::PodTolerationRestriction;
+use super::pod_topology_labels::PodTopologyLabels;
+use super::priority::Priority;
+use super::resource_quota::ResourceQuota;
+use super::role_escalation::RoleEscalation;
+use super::runtime_class::RuntimeClass;
+use super::service_account::ServiceAccount;
+use super::storage_object_in_use_protection::StorageObjectInUseProtection;
+use super::taint_nodes_by_condition::TaintNodesByCondition;
+use super::undeleted_claim::UndeletedClaim;
+use super::validating_admission_policy::ValidatingAdmissionPolicy;
+use super::validating_admission_webhook::ValidatingAdmissionWebhook;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Runs {

@@ -6,18 +6,18 @@
 use std::hash::{BuildHasher, RandomState};
 use std::sync::{Arc, LazyLock};
 
+use apiserver_core::cache::{Entry, encode};
+use apiserver_core::pipeline::{Attributes, Extras, Operation, Plugin};
+use apiserver_core::registry::Kind;
+use apiserver_storage::ExtraOperation;
 use async_trait::async_trait;
 use jiff::Timestamp;
 use keelson_objects::status::StatusError;
 use tokio::sync::Mutex;
 
 use super::{assumed, forbidden};
-use crate::cache::{Entry, encode};
-use crate::pipeline::{Attributes, Extras, Operation, Plugin};
 use crate::quota::RESOURCE;
 use crate::quota::charge::{Purchase, charge_in};
-use crate::registry::Kind;
-use crate::storage::ExtraOperation;
 
 pub struct ResourceQuota;
 

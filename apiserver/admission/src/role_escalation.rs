@@ -3,17 +3,17 @@
 //! Upstream checks this where roles are stored, not by a plugin of its own, so it cannot be turned off. Two verbs lift the rule:
 //! `escalate` on the role that is changed, and `bind` on the role that is bound.
 
+use apiserver_core::authorization::{GROUP, Rule, coverage, quoted};
+use apiserver_core::pipeline::{Attributes, Operation, Plugin};
+use apiserver_core::registry::Kind;
+use apiserver_core::request_info::RequestInfo;
+use apiserver_core::user::User;
+use apiserver_validation::fields::{Fields, same};
 use async_trait::async_trait;
 use keelson_objects::status::{GroupResource, StatusError};
 use serde_json::Value;
 
 use super::{assumed, forbidden};
-use crate::authorization::{GROUP, Rule, coverage, quoted};
-use crate::fields::{Fields, same};
-use crate::pipeline::{Attributes, Operation, Plugin};
-use crate::registry::Kind;
-use crate::request_info::RequestInfo;
-use crate::user::User;
 
 pub struct RoleEscalation;
 

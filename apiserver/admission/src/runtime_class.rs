@@ -1,14 +1,15 @@
 //! RuntimeClass: a pod that names a class gets its overhead, and goes only to nodes that have its runtime.
 
+use apiserver_core::pipeline::{Attributes, Operation, Plugin};
+use apiserver_core::registry::Kind;
+use apiserver_validation::amounts;
+use apiserver_validation::fields::{Fields, FieldsMut};
 use async_trait::async_trait;
 use keelson_objects::status::StatusError;
 use serde_json::Value;
 
-use super::{assumed, forbidden, is_pod, tolerations::merged};
-use crate::amounts;
-use crate::fields::{Fields, FieldsMut};
-use crate::pipeline::{Attributes, Operation, Plugin};
-use crate::registry::Kind;
+use super::tolerations::merged;
+use super::{assumed, forbidden, is_pod};
 
 const ANOTHER_OVERHEAD: &str = "pod rejected: Pod's Overhead doesn't match RuntimeClass's defined Overhead";
 /// The classes that k3s creates by itself, for which its users have no manifest.

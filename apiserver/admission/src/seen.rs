@@ -2,15 +2,14 @@
 
 use std::borrow::Cow;
 
+use apiserver_core::pipeline::Attributes;
+use apiserver_core::registry::Kind;
+use apiserver_expressions::{Asker, Input, MatchConditions};
 use keelson_objects::status::StatusError;
 use serde_json::Value;
 
 use super::asked::{admission_request, converted};
 use super::{forbidden, namespace_of};
-
-use crate::expressions::{Asker, Input, MatchConditions};
-use crate::pipeline::Attributes;
-use crate::registry::Kind;
 
 /// Whether a webhook's match conditions hold, which see the object as this kind.
 pub async fn holds(

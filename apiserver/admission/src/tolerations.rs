@@ -1,8 +1,7 @@
 //! Comparing and merging tolerations (upstream's `pkg/util/tolerations`).
 
+use apiserver_validation::fields::{Fields, same_as};
 use serde_json::Value;
-
-use crate::fields::{Fields, same_as};
 
 const TOLERATION: &str = "core.v1.Toleration";
 

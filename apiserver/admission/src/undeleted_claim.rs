@@ -2,6 +2,9 @@
 //!
 //! A tenant may not read volumes, and learns from the response whether the data comes back. The provisioner binds the two.
 
+use apiserver_core::pipeline::{Attributes, Operation, Plugin};
+use apiserver_core::registry::Kind;
+use apiserver_validation::fields::{Fields, FieldsMut};
 use async_trait::async_trait;
 use keelson_objects::meta;
 use keelson_objects::status::StatusError;
@@ -9,9 +12,6 @@ use keelson_objects::storage::kept::{self, OWNER, UNDELETED_FROM};
 use serde_json::Value;
 
 use super::{assumed, is_claim, namespace_of};
-use crate::fields::{Fields, FieldsMut};
-use crate::pipeline::{Attributes, Operation, Plugin};
-use crate::registry::Kind;
 
 pub struct UndeletedClaim;
 

@@ -2,6 +2,9 @@
 
 use std::time::Duration;
 
+use apiserver_core::cluster::Cluster;
+use apiserver_core::pipeline::{Attributes, Operation, Plugin};
+use apiserver_core::registry::Kind;
 use async_trait::async_trait;
 use futures::future::join_all;
 use keelson_objects::status::StatusError;
@@ -9,9 +12,6 @@ use keelson_objects::status::StatusError;
 use super::matching::is_configuration;
 use super::seen::holds;
 use super::webhooks::{Failure, Hook, Hooks, Verdict, call};
-use crate::cluster::Cluster;
-use crate::pipeline::{Attributes, Operation, Plugin};
-use crate::registry::Kind;
 
 const CONFIGURATIONS: &str = "validatingwebhookconfigurations";
 

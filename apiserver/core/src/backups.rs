@@ -1,10 +1,10 @@
 //! How the servers' automatic backups are doing, as each supervisor says in a Lease.
 
+use apiserver_validation::fields::Fields;
 use keelson_objects::{keys, meta};
 use serde_json::Value;
 
 use crate::cache::Entry;
-use crate::fields::Fields;
 
 pub const LEASES: (&str, &str) = ("coordination.k8s.io", "leases");
 pub const NAMESPACE: &str = "kube-system";

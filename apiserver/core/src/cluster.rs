@@ -3,26 +3,27 @@
 //! [`Cluster`] is a cheap clone. Reads come from the watch cache; `current` and `modify` are exact. What has to go a request's
 //! way goes through the pipeline, which stands above everybody here and is known as [`Requests`] only.
 
-use std::{any::Any, sync::Arc, time::Duration};
+use std::any::Any;
+use std::sync::Arc;
+use std::time::Duration;
 
+use apiserver_storage::Store;
 use async_trait::async_trait;
 use bytes::Bytes;
 use keelson_objects::status::{GroupResource, StatusError};
 use serde_json::Value;
 
-use crate::{
-    authentication::{Authenticator, Issuer},
-    authorization::{self, Attributes, Authorizer, Decision, Outcome, Rights},
-    cache::{Cache, Entry, Snapshot},
-    port_range::PortRange,
-    reach::Reach,
-    registry::{Kind, Registry},
-    request::{Reply, Request},
-    request_info::RequestInfo,
-    settings::Settings,
-    storage::Store,
-    user::User,
-};
+use crate::authentication::{Authenticator, Issuer, Sources};
+use crate::authorization;
+use crate::authorization::{Authorizer, Decision, Outcome, Rights};
+use crate::cache::{Cache, Entry, Snapshot};
+use crate::outbound::Clients;
+use crate::port_range::PortRange;
+use crate::registry::{CachedObject, ClusterView, Kind, Registry};
+use crate::request::{Reply, Request};
+use crate::request_info::{Attributes, RequestInfo};
+use crate::settings::Settings;
+use crate::user::User;
 
 /// The state that all requests share.
 pub struct Shared {
@@ -34,7 +35,7 @@ pub struct Shared {
     pub authorizer: Box<dyn Authorizer>,
     /// Signs service-account tokens; None without a signing key.
     pub issuer: Option<Issuer>,
-    pub reach: Reach,
+    pub clients: Clients,
 }
 
 pub const DEFINITIONS: GroupResource<'static> =
@@ -43,6 +44,11 @@ pub const DEFINITIONS: GroupResource<'static> =
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Shared {
+    pub fn authentication_sources(&self) -> Sources<'_> {
+        let Shared { registry, cache, store, settings, .. } = self;
+        Sources { registry, cache, store, audiences: &settings.api_audiences }
+    }
+
     /// The kind that a request names. One that is not served may have been defined a moment ago, perhaps by another server.
     pub async fn find_kind(&self, group: &str, version: &str, resource: &str) -> Option<Arc<Kind>> {
         let found = self.registry.served(group, version, resource);
@@ -106,16 +112,6 @@ impl Cluster {
         &self.0.shared().settings
     }
 
-    /// The ranges of Services: one for each address family, the primary one first.
-    pub fn service_cidrs(&self) -> Vec<ipnet::IpNet> {
-        [self.settings().service_cidr].into_iter().chain(self.settings().second_service_cidr).collect()
-    }
-
-    /// From which Services get their node ports.
-    pub fn node_port_range(&self) -> PortRange {
-        self.settings().node_ports
-    }
-
     pub fn cache(&self) -> &Cache {
         &self.0.shared().cache
     }
@@ -126,10 +122,6 @@ impl Cluster {
 
     pub fn issuer(&self) -> Option<&Issuer> {
         self.0.shared().issuer.as_ref()
-    }
-
-    pub fn reach(&self) -> &Reach {
-        &self.0.shared().reach
     }
 
     /// Cannot wait, so a request that reaches an authorization webhook is denied.
@@ -165,8 +157,8 @@ impl Cluster {
 
     /// Whose token it is, and for which of the audiences.
     pub async fn user_of_token(&self, token: &str, audiences: &[String]) -> Option<(Arc<User>, Vec<String>)> {
-        let what_is_there = (self.registry(), self.cache(), self.store());
-        self.0.shared().authenticator.review(token, audiences, &self.settings().api_audiences, what_is_there).await
+        let shared = self.0.shared();
+        shared.authenticator.review_token(token, audiences, shared.authentication_sources()).await.ok()
     }
 
     /// Waits until what the cached definitions define is served, but not for long.
@@ -246,5 +238,28 @@ impl Cluster {
     /// Lets the admission plugins see a body that is not stored, or the options of a connection. Returns warnings.
     pub async fn admit(&self, request: &Request, body: &mut Value) -> Result<Vec<String>, StatusError> {
         self.0.clone().admit(request, body).await
+    }
+}
+
+impl ClusterView for Cluster {
+    fn registry(&self) -> &Registry {
+        Cluster::registry(self)
+    }
+
+    fn service_cidrs(&self) -> Vec<ipnet::IpNet> {
+        [self.settings().service_cidr].into_iter().chain(self.settings().second_service_cidr).collect()
+    }
+
+    fn node_port_range(&self) -> PortRange {
+        self.settings().node_ports
+    }
+
+    fn get(&self, group: &str, resource: &str, namespace: &str, name: &str) -> Option<Arc<dyn CachedObject>> {
+        Some(self.cached(group, resource, namespace, name)?)
+    }
+
+    fn list(&self, group: &str, resource: &str) -> Vec<Arc<dyn CachedObject>> {
+        let Some(snapshot) = self.snapshot(group, resource) else { return Vec::new() };
+        snapshot.iter().map(|entry| entry.clone() as _).collect()
     }
 }

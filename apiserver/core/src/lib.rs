@@ -5,8 +5,7 @@
 //! - What becomes of it: [`pipeline`], by what the [`registry`] says of its kind.
 //! - Where it is read from: the watch [`cache`], and [`tables`] for `kubectl get`.
 //!
-//! Most of these need each other: the cache takes a `Kind`, whose strategy is given the `Cluster`, which
-//! lends the cache, the authenticator and the authorizer. No built-in kind, admission plugin or listener is known here.
+//! No built-in kind, admission plugin or listener is known here.
 
 #![forbid(unsafe_code)]
 
@@ -21,8 +20,10 @@ pub mod cluster;
 pub mod connection;
 pub mod defaults;
 pub mod expiring;
+pub mod handler;
 pub mod metrics;
 pub mod observed;
+pub mod outbound;
 pub mod pipeline;
 pub mod port_range;
 pub mod query;
@@ -36,6 +37,3 @@ pub mod tables;
 pub mod turns;
 pub mod user;
 pub mod yielding;
-
-use apiserver_storage as storage;
-use apiserver_validation::{self as validation, conditions, config_file, fields, pods};

@@ -6,10 +6,10 @@ pub mod requests;
 use std::sync::Arc;
 
 use keelson_process::metrics::Metrics as Registry;
-use prometheus_client::{
-    encoding::EncodeLabelSet,
-    metrics::{counter::Counter, family::Family, gauge::Gauge, histogram::Histogram},
-};
+use prometheus_client::encoding::EncodeLabelSet;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::histogram::Histogram;
 
 use crate::registry::Verb;
 
@@ -29,10 +29,6 @@ struct ByVerb {
 pub struct Metrics {
     requests: Family<Outcome, Counter>,
     seconds: Arc<[Histogram]>,
-    /// Number of open watches.
-    pub watches: Gauge,
-    /// The revision of the watch cache.
-    pub cache_revision: Gauge,
 }
 
 const VERBS: &[Verb] = Verb::ALL;
@@ -48,8 +44,6 @@ impl Metrics {
         Metrics {
             requests: registry.register("requests", "Number of completed requests", Family::default()),
             seconds: histograms,
-            watches: registry.register("watches", "Number of open watches", Gauge::default()),
-            cache_revision: registry.register("cache_revision", "Revision of the watch cache", Gauge::default()),
         }
     }
 

@@ -5,12 +5,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde_json::Value;
 
-use crate::{
-    cache::{Listing, WatchStream},
-    query::Options,
-    registry::{Kind, Verb},
-    user::User,
-};
+use crate::cache::{Listing, WatchStream};
+use crate::query::Options;
+use crate::registry::{Kind, Verb};
+use crate::request_info::{RequestInfo, Target};
+use crate::user::User;
 
 /// One request about one kind. Everything is decoded but the body.
 #[derive(Clone)]
@@ -37,6 +36,31 @@ pub struct Request {
 pub const APPLY: &str = "application/apply-patch+yaml";
 
 impl Request {
+    /// Creates a request without a body. `kind` is the one that the target names.
+    pub fn new(target: Target<'_>, user: Arc<User>, verb: Verb, kind: Arc<Kind>, options: Options) -> Request {
+        Request {
+            user,
+            verb,
+            kind,
+            subresource: target.subresource.to_owned(),
+            namespace: target.namespace.to_owned(),
+            name: target.name.to_owned(),
+            rest: String::new(),
+            options,
+            body: Body::default(),
+            guard: None,
+            traceparent: None,
+            user_agent: String::new(),
+        }
+    }
+
+    pub fn info(&self) -> RequestInfo<'_> {
+        let Request { kind, subresource, namespace, name, .. } = self;
+        let (group, version, resource) = (&kind.group, &kind.version, &kind.resource);
+        let target = Target { group, version, resource, subresource, namespace, name };
+        RequestInfo::new(self.verb.name(), target, &self.options)
+    }
+
     pub fn is_apply(&self) -> bool {
         self.verb == Verb::Patch && self.body.content_type == APPLY
     }

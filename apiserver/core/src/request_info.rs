@@ -1,17 +1,13 @@
 //! What a request asks for, in the terms of authorization, audit and priority and fairness. Upstream calls it RequestInfo.
 //!
-//! Both listeners derive it, and the [`Request`] that the pipeline then executes, from the same verb, [`Target`] and options, so
+//! Both listeners derive it, and the request that the pipeline then executes, from the same verb, [`Target`] and options, so
 //! what is authorized is what is done.
 
 use std::borrow::Cow;
-use std::sync::Arc;
 
 use keelson_objects::{names, selector};
 
-use crate::authorization::Attributes;
 use crate::query::Options;
-use crate::registry::{Kind, Verb};
-use crate::request::{Body, Request};
 use crate::user::User;
 
 /// Where Keelson's own API begins.
@@ -26,26 +22,6 @@ pub struct Target<'a> {
     pub subresource: &'a str,
     pub namespace: &'a str,
     pub name: &'a str,
-}
-
-impl Target<'_> {
-    /// The request about this target, without a body. `kind` is the one that it names.
-    pub fn request(self, user: Arc<User>, verb: Verb, kind: Arc<Kind>, options: Options) -> Request {
-        Request {
-            user,
-            verb,
-            kind,
-            subresource: self.subresource.to_owned(),
-            namespace: self.namespace.to_owned(),
-            name: self.name.to_owned(),
-            rest: String::new(),
-            options,
-            body: Body::default(),
-            guard: None,
-            traceparent: None,
-            user_agent: String::new(),
-        }
-    }
 }
 
 #[derive(Debug, Clone, Default)]
@@ -94,13 +70,6 @@ impl<'a> RequestInfo<'a> {
         info
     }
 
-    pub fn of(request: &'a Request) -> RequestInfo<'a> {
-        let Request { kind, subresource, namespace, name, .. } = request;
-        let (group, version, resource) = (&kind.group, &kind.version, &kind.resource);
-        let target = Target { group, version, resource, subresource, namespace, name };
-        RequestInfo::new(request.verb.name(), target, &request.options)
-    }
-
     /// An empty namespace is the whole cluster.
     pub fn get(group: &'a str, resource: &'a str, namespace: &'a str, name: &'a str) -> RequestInfo<'a> {
         RequestInfo { verb: "get", group, resource, namespace, name: name.into(), ..RequestInfo::default() }
@@ -123,6 +92,21 @@ impl<'a> RequestInfo<'a> {
         let RequestInfo { verb, group, resource, subresource, namespace, path, .. } = *self;
         Attributes { user, verb, group, resource, subresource, namespace, name: &self.name, path }
     }
+}
+
+/// The user, verb and target of a request that is to be authorized.
+#[derive(Debug, Clone, Copy)]
+pub struct Attributes<'a> {
+    pub user: &'a User,
+    /// A verb of the API, or an HTTP method in lower case for a path that is no resource.
+    pub verb: &'a str,
+    pub group: &'a str,
+    pub resource: &'a str,
+    pub subresource: &'a str,
+    pub namespace: &'a str,
+    pub name: &'a str,
+    /// The path of a non-resource request. If it is set, the resource fields are empty.
+    pub path: &'a str,
 }
 
 impl<'a> From<&Attributes<'a>> for RequestInfo<'a> {

@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 use std::path::PathBuf;
+use std::str::FromStr;
 
 use ipnet::IpNet;
 use keelson_process::identity::TlsFiles;
@@ -30,6 +31,8 @@ pub struct Settings {
     /// How it shows itself to extension API servers, which believe then what it says of users.
     pub proxy_client: Option<TlsFiles>,
     pub trusted: Trusted,
+    /// None: pods are reached only through their agents.
+    pub pod_network: Option<PodNetwork>,
 }
 
 /// Whose certificates count: files of CAs, which may change.
@@ -39,4 +42,19 @@ pub struct Trusted {
     pub proxies: Option<PathBuf>,
     /// The common names of proxies; none means all that the CA has signed.
     pub proxy_names: Vec<String>,
+}
+
+/// The network namespace that has routes to the pods.
+#[derive(Clone, Debug)]
+pub enum PodNetwork {
+    Host,
+    Namespace(PathBuf),
+}
+
+impl FromStr for PodNetwork {
+    type Err = !;
+
+    fn from_str(text: &str) -> Result<PodNetwork, !> {
+        Ok(if text == "host" { PodNetwork::Host } else { PodNetwork::Namespace(text.into()) })
+    }
 }

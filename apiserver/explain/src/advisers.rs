@@ -6,6 +6,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
+use apiserver_core::user::User;
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use keelson_objects::status::{GroupResource, StatusError};
@@ -16,8 +17,6 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
-
-use crate::user::User;
 
 /// Questions that wait for one component.
 const WAITING: usize = 8;

@@ -1,16 +1,15 @@
 //! `GET /keelson/v1/backups`: the state of each PersistentVolumeClaim's backups, for whoever may list the claims.
 
+use apiserver_core::caller::{Caller, Parameters};
+use apiserver_core::request_info::RequestInfo;
 use apiserver_core::turns::Turns;
 use keelson_backup_state::ClaimReport;
 use keelson_objects::status::StatusError;
 use serde::Serialize;
 use tokio::runtime::Handle;
 
-use crate::Explain;
-use crate::caller::{Caller, Parameters};
 use crate::objects::CLAIMS;
-use crate::request_info::RequestInfo;
-use crate::view;
+use crate::{Explain, view};
 
 #[derive(Serialize)]
 pub struct Report {

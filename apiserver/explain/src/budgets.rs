@@ -2,13 +2,13 @@
 
 use std::collections::HashMap;
 
+use apiserver_handlers::subresources::eviction::budget;
+use apiserver_validation::fields::{Fields, FieldsMut};
 use keelson_objects::{meta, time};
 use serde_json::Value;
 
 use super::objects::{BUDGETS, Ref, has_ended, is_leaving, is_ready, listed, phase};
 use super::view::Visible;
-use crate::fields::{Fields, FieldsMut};
-use crate::subresources::eviction::budget;
 
 /// By namespace, read when they are first needed.
 #[derive(Default)]

@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+use apiserver_core::caller::{Caller, Parameters};
+use apiserver_core::request_info::RequestInfo;
 use apiserver_core::turns::Turns;
 use keelson_objects::status::StatusError;
 use keelson_wire::observation::connection::Outcome;
@@ -9,11 +11,9 @@ use serde::{Deserialize as _, Serialize};
 use tokio::runtime::Handle;
 
 use crate::Explain;
-use crate::caller::{Caller, Parameters};
 use crate::model::{Pod, Texts, Workload, given_labels};
 use crate::objects::{Ref, duration};
 use crate::policies::{self, Fate, GATEWAY};
-use crate::request_info::RequestInfo;
 use crate::view::nodes::{self, Traffic};
 use crate::view::parties::{Identity, Party};
 use crate::view::{self, View};

@@ -19,20 +19,17 @@ mod trace;
 mod view;
 mod why;
 
-use apiserver_admission::quota;
-use apiserver_core::{cache, caller, pipeline, reach, registry, request, request_info, user};
-use apiserver_handlers::subresources;
-use apiserver_storage as storage;
-use apiserver_validation::{conditions, fields};
-
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+pub use backups::backups;
+pub use flows::flows;
 pub use plan::plan;
 pub use trace::trace;
+pub use view::machines::ask_supervisor;
+pub use view::servers::for_server as observed;
 pub use view::spans::for_server as spans;
 pub use why::why;
-pub use {backups::backups, flows::flows, view::machines::ask_supervisor, view::servers::for_server as observed};
 
 /// What the handlers share.
 #[derive(Default)]

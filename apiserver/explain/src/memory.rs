@@ -2,11 +2,11 @@
 
 use std::cell::Cell;
 
+use apiserver_core::user::User;
 use keelson_objects::status::StatusError;
 use serde_json::Value;
 
 use crate::model::Object;
-use crate::user::User;
 
 const OF_TENANT: usize = 64 << 20;
 /// An administrator's request gets the machine's memory divided by this, but at least a tenant's limit and at most the maximum.

@@ -3,15 +3,14 @@
 use std::cell::RefCell;
 use std::fmt::{self, Display};
 
+use apiserver_core::cache::Entry;
+pub use apiserver_validation::conditions::{condition_if, is_ready};
+use apiserver_validation::fields::Fields;
 use keelson_objects::meta;
 use keelson_process::terminal::quoted;
 use memchr::memmem::Finder;
 use serde::Serialize;
 use serde_json::Value;
-
-use crate::cache::Entry;
-pub use crate::conditions::{condition_if, is_ready};
-use crate::fields::Fields;
 
 /// Group and resource.
 pub type Resource<'a> = (&'a str, &'a str);

@@ -3,14 +3,14 @@
 use std::net::IpAddr;
 use std::rc::Rc;
 
+use apiserver_core::request_info::RequestInfo;
+use apiserver_validation::fields::Fields;
 use keelson_objects::network_policy::{Admission, Direction, Namespaces, Peer, Port, Protocol};
 use keelson_objects::status::StatusError;
 use serde_json::json;
 
-use crate::fields::Fields;
 use crate::model::{Any, NetworkPolicy, Object as _, Pod, PortRef, Texts};
 use crate::objects::{NAMESPACES, POLICIES, Ref, SERVICES};
-use crate::request_info::RequestInfo;
 use crate::view::Visible;
 use crate::view::nodes::Traffic;
 use crate::view::parties::{Identity, Party};

@@ -5,16 +5,17 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use apiserver_core::cache::Entry;
+use apiserver_core::caller::{Caller, Parameters};
 use apiserver_core::turns::Turns;
-use keelson_objects::{meta, status::StatusError};
+use keelson_objects::meta;
+use keelson_objects::status::StatusError;
 use keelson_process::telemetry::SpanRecord;
 use serde::Serialize;
 
 use super::Explain;
 use super::objects::{JOBS, PODS, mentions};
 use super::view::spans::{Collector, MAX_SPANS};
-use crate::cache::Entry;
-use crate::caller::{Caller, Parameters};
 
 /// The response of the trace endpoint: a trace's ID, and the spans that the caller may see.
 #[derive(Serialize)]

@@ -21,27 +21,27 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use apiserver_core::cache::Entry;
+use apiserver_core::caller::Caller;
+use apiserver_core::registry::{Kind, Registry};
+use apiserver_core::request_info::RequestInfo;
 use apiserver_core::turns::Turn;
+use apiserver_validation::fields::Fields;
 use jiff::Timestamp;
 use keelson_objects::selector::label::Selector;
 use keelson_objects::status::StatusError;
+pub use sealed::Sealed;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+pub use services::Sender;
 use tokio::runtime::Handle;
+pub use visible::{Lookup, Source, Visible};
 
 use super::advisers::{Adviser, Advisers};
 use super::memory::Memory;
 use super::objects::Resource;
-use crate::cache::Entry;
-use crate::caller::Caller;
-use crate::fields::Fields;
 use crate::model::LabelSelector;
-use crate::registry::{Kind, Registry};
-use crate::request_info::RequestInfo;
-pub use sealed::Sealed;
-pub use services::Sender;
-pub use visible::{Lookup, Source, Visible};
 
 /// Of the work itself. It goes on when its client has left, and others wait for it.
 const TIMEOUT: Duration = Duration::from_secs(30);

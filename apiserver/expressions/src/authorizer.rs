@@ -5,13 +5,12 @@
 
 use std::fmt;
 
+use apiserver_core::authorization::Outcome;
+use apiserver_core::cluster::Cluster;
+use apiserver_core::request_info::RequestInfo;
+use apiserver_core::user::User;
 use keelson_cel::{Authorizer, Decision, Question, Resource, Subject};
 use parking_lot::Mutex;
-
-use crate::authorization::Outcome;
-use crate::cluster::Cluster;
-use crate::request_info::RequestInfo;
-use crate::user::User;
 
 /// Asks for a user, or for the service account that the expression names.
 pub struct Asker<'a> {

@@ -1,10 +1,10 @@
 //! `matchConditions` of webhooks and policies: expressions that must all hold before anything else is asked.
 
+use apiserver_validation::fields::Fields;
 use keelson_cel::{MATCH_CONDITIONS_BUDGET, Type, Value};
 use serde_json::Value as Json;
 
 use super::{Compiler, Expression, Input, Names, Run};
-use crate::fields::Fields;
 
 #[derive(Debug, Default)]
 pub struct MatchConditions {

@@ -1,9 +1,9 @@
 //! What is known of the objects of a kind.
 
+use apiserver_core::registry::Kind;
 use keelson_cel::{Schema, Shape as Read};
 use keelson_objects::schema::{SchemaRef, Shape, builtin};
 
-use crate::registry::Kind;
 use crate::rules::declare;
 
 /// None: objects of this kind can look anyhow.

@@ -26,13 +26,9 @@ mod run;
 mod schemas;
 mod variables;
 
-use apiserver_core::{authorization, cluster, registry, request_info, user};
-use apiserver_validation::{self as validation, fields};
-
-use keelson_cel::{Environment, Program, Schema, Type};
-
 pub use authorizer::Asker;
 pub use conditions::MatchConditions;
+use keelson_cel::{Environment, Program, Schema, Type};
 pub use known::schema_of;
 pub use run::{Input, OutOfBudget, Run};
 pub use variables::Variables;

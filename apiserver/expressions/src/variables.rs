@@ -1,9 +1,9 @@
 //! The variables of a policy: expressions that others can name.
 
+use apiserver_validation::fields::Fields;
 use serde_json::Value as Json;
 
 use super::{Compiler, Expression};
-use crate::fields::Fields;
 
 #[derive(Debug, Default)]
 pub struct Variables(Vec<(Box<str>, Expression)>);

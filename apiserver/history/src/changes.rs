@@ -4,6 +4,9 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
+use apiserver_core::caller::{Caller, Parameters};
+use apiserver_storage::Store;
+use apiserver_storage::author::Author;
 use keelson_objects::status::StatusError;
 use prost::Message;
 use serde::de::IgnoredAny;
@@ -17,8 +20,6 @@ use super::past::{self, Coverage};
 use super::rights::Reads;
 use super::shared::QUERIES;
 use super::{History, rights, stored};
-use crate::caller::{Caller, Parameters};
-use crate::storage::{Store, author::Author};
 
 const DEFAULT_LIMIT: usize = 200;
 const MAX_CHANGES: usize = 10_000;

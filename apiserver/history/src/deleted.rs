@@ -3,9 +3,13 @@
 use std::io;
 use std::sync::Arc;
 
+use apiserver_core::caller::{Caller, Parameters};
+use apiserver_core::cluster::DEFINITIONS;
+use apiserver_core::request_info::RequestInfo;
 use bytes::Bytes;
 use futures::stream::{self, BoxStream, Stream, StreamExt};
-use keelson_objects::{meta, status::StatusError};
+use keelson_objects::meta;
+use keelson_objects::status::StatusError;
 use serde::Serialize;
 use serde_json::Value;
 use serde_json::value::{RawValue, to_raw_value};
@@ -16,9 +20,6 @@ use super::names::Name;
 use super::rights::Reads;
 use super::shared::QUERIES;
 use super::{History, past, rights, stored};
-use crate::caller::{Caller, Parameters};
-use crate::cluster::DEFINITIONS;
-use crate::request_info::RequestInfo;
 
 /// The revisions of an object that are searched, from its newest.
 const DEPTH: usize = 10_000;

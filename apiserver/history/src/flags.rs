@@ -3,10 +3,11 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use keelson_objects::{durations, quantity::Quantity};
+use apiserver_validation::config_file::Error;
+use keelson_formats::durations;
+use keelson_formats::quantity::Quantity;
 
 use super::files::{self, Bounds};
-use crate::config_file::Error;
 
 const MIN_HISTORY_BYTES: u64 = 1 << 20;
 /// So that no sum of times overflows.

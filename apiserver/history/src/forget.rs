@@ -3,6 +3,10 @@
 
 use std::sync::Arc;
 
+use apiserver_core::caller::{Caller, Parameters};
+use apiserver_core::cluster::Cluster;
+use apiserver_core::request_info::RequestInfo;
+use apiserver_storage::{Outcome, Store, Write};
 use keelson_objects::status::StatusError;
 use keelson_process::BoxError;
 use serde::{Deserialize, Serialize};
@@ -10,10 +14,6 @@ use serde::{Deserialize, Serialize};
 use super::files::{self, When};
 use super::names::{Name, is_within};
 use super::{History, copies};
-use crate::caller::{Caller, Parameters};
-use crate::cluster::Cluster;
-use crate::request_info::RequestInfo;
-use crate::storage::{Outcome, Store, Write};
 
 pub(super) const KEY: &str = "/registry/forgotten";
 /// No built-in role has it but cluster-admin: it erases evidence, and rewrites files.
@@ -36,7 +36,7 @@ pub struct Forgotten {
 }
 
 /// With the revision of the key.
-async fn requests(store: &Store) -> Result<(Vec<Request>, i64), crate::storage::Error> {
+async fn requests(store: &Store) -> Result<(Vec<Request>, i64), apiserver_storage::Error> {
     let (stored, _) = store.get(KEY).await?;
     Ok(stored.map_or_else(Default::default, |it| (serde_json::from_slice(&it.value).unwrap_or_default(), it.revision)))
 }

@@ -2,13 +2,14 @@
 //! encrypted at rest and rewritten by a rotation like any other Secret, while the history's files stay as they are.
 //! For a restore, which takes the Secret back in time, each server also keeps a [sealed copy](super::files::key_files).
 
-use base64::{Engine, prelude::BASE64_STANDARD};
+use apiserver_storage::{Error, Outcome, Store, Write};
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
 use keelson_objects::{meta, time};
 use keelson_wire::etcdserverpb::RangeRequest;
 use serde_json::{Value, json};
 
 use super::files::Keys;
-use crate::storage::{self, Error, Outcome, Store, Write};
 
 pub(super) const SECRET: &str = "/registry/secrets/kube-system/keelson-history";
 /// The key's count of writes as a recorder left it. Any other write is taken for a rotation of the encryption key, and later
@@ -21,8 +22,8 @@ pub(super) async fn agree(store: &Store, known: &Keys) -> Result<Keys, Error> {
     for _ in 0..ATTEMPTS {
         let found = store.range(RangeRequest { key: SECRET.into(), ..RangeRequest::default() }).await?.kvs.pop();
         let pair = found.unwrap_or_default();
-        if let Some(reason) = storage::undecryptable(&pair.value) {
-            return Err(storage::decryption_error(SECRET, reason));
+        if let Some(reason) = apiserver_storage::undecryptable(&pair.value) {
+            return Err(apiserver_storage::decryption_error(SECRET, reason));
         }
         let secret = serde_json::from_slice(&pair.value).ok().filter(|secret: &Value| secret["metadata"].is_object());
         let mut secret = secret.unwrap_or_else(new_secret);

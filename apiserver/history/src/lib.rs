@@ -27,10 +27,6 @@ mod shared;
 mod stored;
 mod tenure;
 
-use apiserver_core::{cache, caller, cluster, query, reach, registry, request_info, user};
-use apiserver_storage as storage;
-use apiserver_validation::config_file;
-
 pub use flags::{Config, Flags};
 pub use peers::backfill;
 pub use recorder::{finish, record};

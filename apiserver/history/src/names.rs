@@ -3,10 +3,10 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use apiserver_core::registry::{Kind, Registry};
 use keelson_objects::status::{GroupResource, StatusError};
 
 use super::files::Namespaces;
-use crate::registry::{Kind, Registry};
 
 pub(super) const ROOT: &str = "/registry/";
 
@@ -32,7 +32,7 @@ impl Name {
 
 impl Names {
     pub fn new(registry: &Registry) -> Names {
-        let stored = registry.kinds().iter().filter(|kind| kind.translation.is_none() && kind.answered_by.is_none());
+        let stored = registry.kinds().iter().filter(|kind| kind.has_own_storage());
         Names { by_prefix: stored.map(|kind| (kind.storage_prefix.to_string(), kind.clone())).collect() }
     }
 

@@ -3,7 +3,15 @@
 use std::io;
 use std::sync::Arc;
 
-use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD};
+use apiserver_core::cache;
+use apiserver_core::cache::{Entry, Listing, Selection, converted};
+use apiserver_core::caller::{Caller, Parameters};
+use apiserver_core::cluster::{Cluster, DEFINITIONS};
+use apiserver_core::query::Options;
+use apiserver_core::registry::Kind;
+use apiserver_core::request_info::Target;
+use base64::Engine;
+use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use keelson_objects::status::StatusError;
 use serde::Serialize;
 use serde_json::Value;
@@ -12,12 +20,6 @@ use super::files::{self, Moment, Readable, View, When, Window, time_text, timeli
 use super::names::{Name, is_within};
 use super::shared::QUERIES;
 use super::{History, definitions, rights, stored};
-use crate::cache::{self, Entry, Listing, Selection, converted};
-use crate::caller::{Caller, Parameters};
-use crate::cluster::{Cluster, DEFINITIONS};
-use crate::query::Options;
-use crate::registry::Kind;
-use crate::request_info::Target;
 
 /// A client's clock may be ahead by this much, and its "now" is still the present.
 const CLOCK_SKEW: i64 = 5_000_000;
@@ -209,7 +211,7 @@ impl Past {
         };
         let kind =
             kind.filter(|kind| kind.namespaced() || namespace.is_empty()).ok_or_else(StatusError::no_such_resource)?;
-        if kind.answered_by.is_some() {
+        if kind.is_virtual {
             return Err(StatusError::bad_request(format!(
                 "{} are not stored, and so have no history",
                 kind.group_resource()
@@ -225,7 +227,7 @@ impl Past {
         let selection = Selection::parse(&stored, namespace, &options.label_selector, &fields)?;
 
         // As the listener has authorized it, which takes a name from the field selector, too.
-        let selected = crate::request_info::RequestInfo::new(verb, target, options).name;
+        let selected = apiserver_core::request_info::RequestInfo::new(verb, target, options).name;
         let [group, resource, namespace, name] = [group, resource, namespace, &selected].map(str::to_owned);
         let mut name = Name { group, resource, namespace, name };
         let scope = rights::Scope::of(caller, verb, &name).await?;

@@ -5,6 +5,10 @@ use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use apiserver_core::caller::PREFIX;
+use apiserver_core::cluster::Cluster;
+use apiserver_core::reach::own;
+use apiserver_core::user::User;
 use bytes::Bytes;
 use futures::Stream;
 use http_body_util::{BodyExt, Limited};
@@ -16,10 +20,6 @@ use tokio::time::timeout;
 use super::files::timeline::{self, Summary};
 use super::files::{self, Archive, NewSegment};
 use super::{History, forget};
-use crate::caller::PREFIX;
-use crate::cluster::Cluster;
-use crate::reach::own;
-use crate::user::User;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// They end after half an hour.
@@ -35,12 +35,14 @@ pub async fn backfill(history: Option<&Arc<History>>, cluster: &Cluster) {
     let mut known = Vec::new();
     loop {
         // One that returns after a restore has the time before it.
-        let has_returned = || crate::reach::servers::published(cluster).iter().any(|server| !known.contains(server));
+        let has_returned =
+            || apiserver_core::reach::servers::published(cluster).iter().any(|server| !known.contains(server));
         while timeout(SERVERS_POLL, history.incomplete.notified()).await.is_err() && !has_returned() {}
-        known = crate::reach::servers::published(cluster);
+        known = apiserver_core::reach::servers::published(cluster);
         for attempt in 0..ATTEMPTS {
             let mut is_done = true;
-            for server in crate::reach::servers::published(cluster).into_iter().filter(|server| *server != own) {
+            for server in apiserver_core::reach::servers::published(cluster).into_iter().filter(|server| *server != own)
+            {
                 if let Err(error) = copy_from(history, cluster, server).await {
                     tracing::info!(%server, %error, "another server's history cannot be copied");
                     is_done = false;

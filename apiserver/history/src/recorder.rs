@@ -7,19 +7,20 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use keelson_process::Backoff;
-use keelson_process::BoxError;
+use apiserver_core::cache::tap::{Batch, Replay, Replayed};
+use apiserver_core::cluster::Cluster;
+use apiserver_storage::author;
+use apiserver_storage::author::Stamp;
+use keelson_process::{Backoff, BoxError};
 use keelson_wire::etcdserverpb::RangeRequest;
-use keelson_wire::mvccpb::{Event, KeyValue, event::EventType};
+use keelson_wire::mvccpb::event::EventType;
+use keelson_wire::mvccpb::{Event, KeyValue};
 use prost::Message;
 use tokio::time::Instant;
 
 use super::files::{self, Action, Archive, Draft, Namespaces, NewSegment, Position, Record, Start, Usage, key_files};
 use super::names::ROOT;
 use super::{History, forget, keys};
-use crate::cache::tap::{Batch, Replay, Replayed};
-use crate::cluster::Cluster;
-use crate::storage::author::{self, Stamp};
 
 const ADVICE: &str = "raise --history-max-size, or make room on the disk";
 const FLUSH_AFTER: Duration = Duration::from_secs(60);

@@ -7,13 +7,13 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use apiserver_core::caller::Caller;
+use apiserver_core::request_info::RequestInfo;
 use keelson_objects::status::{GroupResource, StatusError};
 
 use super::files::{View, Window};
 use super::names::{Name, ROOT};
 use super::{History, tenure};
-use crate::caller::Caller;
-use crate::request_info::RequestInfo;
 
 const RBAC: &str = "rbac.authorization.k8s.io";
 

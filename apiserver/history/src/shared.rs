@@ -4,19 +4,20 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use apiserver_core::cluster::Cluster;
+use apiserver_core::registry::Kind;
 use apiserver_core::turns::Turns;
 use bytes::Bytes;
 use keelson_objects::status::StatusError;
 use keelson_process::metrics::Metrics;
 use parking_lot::Mutex;
-use prometheus_client::metrics::{counter::Counter, gauge::Gauge};
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::gauge::Gauge;
 use tokio::sync::{Notify, Semaphore, watch};
 
 use super::Config;
 use super::files::{self, Archive, Damaged, View};
 use super::names::Names;
-use crate::cluster::Cluster;
-use crate::registry::Kind;
 
 /// How long a query waits for the recorder. After that it sees a history that ends earlier.
 const RECORDER_TIMEOUT: Duration = Duration::from_secs(10);

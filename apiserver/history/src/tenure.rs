@@ -7,6 +7,10 @@ use std::io;
 use std::sync::Arc;
 
 use apiserver_core::authorization::{GROUP as RBAC, Rule};
+use apiserver_core::caller::Caller;
+use apiserver_core::request_info::RequestInfo;
+use apiserver_core::user::User;
+use apiserver_storage::author::Author;
 use keelson_objects::status::StatusError;
 use prost::Message as _;
 use serde_json::Value;
@@ -14,10 +18,6 @@ use serde_json::Value;
 use super::files::{Record, Values, View, Window};
 use super::names::Name;
 use super::{History, stored};
-use crate::caller::Caller;
-use crate::request_info::RequestInfo;
-use crate::storage::author::Author;
-use crate::user::User;
 
 /// Each binding and each role takes a scan of the history.
 const MAX_BINDINGS: usize = 16;

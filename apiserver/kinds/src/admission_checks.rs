@@ -2,12 +2,11 @@
 
 use std::collections::HashSet;
 
+use apiserver_expressions::{Compiler, Names};
+use apiserver_validation::fields::Fields;
+use apiserver_validation::{Errors, Path, names};
 use keelson_cel::Type;
 use serde_json::Value;
-
-use crate::expressions::{Compiler, Names};
-use crate::fields::Fields;
-use crate::validation::{Errors, Path, names};
 
 pub const FAILURE_POLICIES: &[&str] = &["Fail", "Ignore"];
 pub const MATCH_POLICIES: &[&str] = &["Equivalent", "Exact"];

@@ -1,10 +1,9 @@
 //! What the two kinds of admission policies, and those of their bindings, have in common.
 
+use apiserver_core::registry::{Cell, Column, Kind};
+use apiserver_core::tables::cells;
+use apiserver_validation::fields::Fields;
 use serde_json::Value;
-
-use crate::fields::Fields;
-use crate::registry::{Cell, Column, Kind};
-use crate::tables::cells;
 
 const GROUP: &str = "admissionregistration.k8s.io";
 

@@ -1,12 +1,12 @@
 //! APIService (apiregistration.k8s.io/v1): which server serves a version of a group, this one or another.
 
-use keelson_objects::{field::FieldError, names};
+use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy, Subresource};
+use apiserver_core::tables::cells;
+use apiserver_validation::fields::{Fields, FieldsMut};
+use apiserver_validation::{Errors, Path, webhooks};
+use keelson_objects::field::FieldError;
+use keelson_objects::names;
 use serde_json::{Value, json};
-
-use crate::fields::{Fields, FieldsMut};
-use crate::registry::{Cell, Column, Context, Kind, Strategy, Subresource};
-use crate::tables::cells;
-use crate::validation::{Errors, Path, webhooks};
 
 pub const GROUP: &str = "apiregistration.k8s.io";
 const STATUSES: &[&str] = &["True", "False", "Unknown"];

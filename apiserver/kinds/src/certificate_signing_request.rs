@@ -2,15 +2,16 @@
 
 use std::collections::HashSet;
 
+use apiserver_core::certificates::{GROUP, RESOURCE, SigningRequest, expiry};
+use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy, Subresource, Variant, Verb};
+use apiserver_core::tables::{cells, human_duration};
+use apiserver_validation::conditions::condition;
+use apiserver_validation::fields::{Fields, FieldsMut, same};
+use apiserver_validation::{Errors, Path, names};
 use keelson_objects::field::FieldError;
 use serde_json::{Value, json};
 
-use crate::certificates::{GROUP, RESOURCE, SigningRequest, condition, expiry};
-use crate::fields::{Fields, FieldsMut, same};
-use crate::registry::{Cell, Column, Context, Kind, Strategy, Subresource, Variant, Verb};
 use crate::signers;
-use crate::tables::{cells, human_duration};
-use crate::validation::{Errors, Path, names};
 
 const USAGES: &[&str] = &[
     "any",
@@ -80,7 +81,9 @@ impl Strategy for RequestStrategy {
             ("extra", json!(user.extra)),
         ];
         for (field, value) in who {
-            request.object("spec").put(field, if crate::fields::is_empty(&value) { Value::Null } else { value });
+            request
+                .object("spec")
+                .put(field, if apiserver_validation::fields::is_empty(&value) { Value::Null } else { value });
         }
         request.object("status");
     }

@@ -1,8 +1,9 @@
 //! ClusterRoleBinding (rbac.authorization.k8s.io/v1).
 
+use apiserver_core::registry::Kind;
+
 use super::role::GROUP;
 use super::role_binding::{BindingStrategy, columns};
-use crate::registry::Kind;
 
 pub fn kind() -> Kind {
     Kind::new(GROUP, "v1", "ClusterRoleBinding", "clusterrolebindings")

@@ -2,15 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use keelson_objects::{field::FieldError, meta};
+use apiserver_core::certificates::GROUP;
+use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy};
+use apiserver_core::tables::cells;
+use apiserver_validation::fields::Fields;
+use apiserver_validation::{Errors, Path, names};
+use keelson_objects::field::FieldError;
+use keelson_objects::meta;
 use serde_json::Value;
 
-use crate::certificates::GROUP;
-use crate::fields::Fields;
-use crate::registry::{Cell, Column, Context, Kind, Strategy};
 use crate::signers;
-use crate::tables::cells;
-use crate::validation::{Errors, Path, names};
 
 const MAX_BUNDLE_BYTES: usize = 1 << 20;
 

@@ -1,12 +1,11 @@
 //! ConfigMap (core/v1).
 
+use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy};
+use apiserver_core::tables::cells;
+use apiserver_validation::fields::Fields;
+use apiserver_validation::{Errors, Path, names};
 use keelson_objects::field::FieldError;
 use serde_json::Value;
-
-use crate::fields::Fields;
-use crate::registry::{Cell, Column, Context, Kind, Strategy};
-use crate::tables::cells;
-use crate::validation::{Errors, Path, names};
 
 /// All values together, of a ConfigMap or of a Secret.
 pub const SIZE_LIMIT: usize = 1024 * 1024;
@@ -88,8 +87,9 @@ pub fn decoded_length(base64: &str) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::json;
+
+    use super::*;
 
     #[test]
     fn an_immutable_map_keeps_its_data() {

@@ -1,12 +1,11 @@
 //! ControllerRevision (apps/v1): a template as it once was, kept by the controllers of StatefulSets and DaemonSets.
 
+use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy};
+use apiserver_core::tables::cells;
+use apiserver_validation::fields::Fields;
+use apiserver_validation::{Errors, Path};
 use keelson_objects::field::FieldError;
 use serde_json::Value;
-
-use crate::fields::Fields;
-use crate::registry::{Cell, Column, Context, Kind, Strategy};
-use crate::tables::cells;
-use crate::validation::{Errors, Path};
 
 pub fn kind() -> Kind {
     Kind::new("apps", "v1", "ControllerRevision", "controllerrevisions")
@@ -58,8 +57,9 @@ impl Strategy for ControllerRevisionStrategy {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::json;
+
+    use super::*;
 
     #[test]
     fn the_controller_is_named_with_its_kind() {

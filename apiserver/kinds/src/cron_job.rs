@@ -1,15 +1,15 @@
 //! CronJob (batch/v1).
 
+use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy, Subresource};
+use apiserver_core::tables::cells;
+use apiserver_validation::fields::{Fields, FieldsMut};
+use apiserver_validation::{Errors, Path};
 use keelson_objects::cron;
 use keelson_objects::field::FieldError;
 use serde_json::{Value, json};
 
 use super::job;
 use super::pod::{defaults, warnings};
-use crate::fields::{Fields, FieldsMut};
-use crate::registry::{Cell, Column, Context, Kind, Strategy, Subresource};
-use crate::tables::cells;
-use crate::validation::{Errors, Path};
 
 /// A Job is called by its CronJob's name and eleven characters more.
 const MAX_NAME_LENGTH: usize = 52;

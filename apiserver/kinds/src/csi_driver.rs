@@ -2,13 +2,12 @@
 
 use std::collections::HashSet;
 
+use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy};
+use apiserver_core::tables::cells;
+use apiserver_validation::fields::Fields;
+use apiserver_validation::{Errors, Path};
 use keelson_objects::field::FieldError;
 use serde_json::Value;
-
-use crate::fields::Fields;
-use crate::registry::{Cell, Column, Context, Kind, Strategy};
-use crate::tables::cells;
-use crate::validation::{Errors, Path};
 
 const MODES: &[&str] = &["Persistent", "Ephemeral"];
 const FS_GROUP: &[&str] = &["File", "None", "ReadWriteOnceWithFSType"];

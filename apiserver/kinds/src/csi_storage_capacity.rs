@@ -1,12 +1,11 @@
 //! CSIStorageCapacity (storage.k8s.io/v1): how much room a driver has for volumes of a class, and for which nodes.
 
+use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy};
+use apiserver_core::tables::cells;
+use apiserver_validation::fields::{Fields, same};
+use apiserver_validation::{Errors, Path, names, quantity_of, selectors};
 use keelson_objects::field::FieldError;
 use serde_json::Value;
-
-use crate::fields::{Fields, same};
-use crate::registry::{Cell, Column, Context, Kind, Strategy};
-use crate::tables::cells;
-use crate::validation::{Errors, Path, names, quantity_of, selectors};
 
 pub fn kind() -> Kind {
     let column = |name, description, path| Column::new(name, "string", description, Cell::Path(path));

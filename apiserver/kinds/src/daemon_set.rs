@@ -1,14 +1,14 @@
 //! DaemonSet (apps/v1).
 
+use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy, Subresource};
+use apiserver_core::tables::cells;
+use apiserver_validation::fields::{Fields, FieldsMut, same};
+use apiserver_validation::{Errors, Path, percent, selectors};
 use keelson_objects::field::FieldError;
 use serde_json::Value;
 
 use super::pod::{defaults, template};
 use super::replicas;
-use crate::fields::{Fields, FieldsMut, same};
-use crate::registry::{Cell, Column, Context, Kind, Strategy, Subresource};
-use crate::tables::cells;
-use crate::validation::{Errors, Path, percent, selectors};
 
 /// Counts the templates. Older clients read it, and so does upstream's controller where it labels pods.
 const TEMPLATE_GENERATION: &str = "deprecated.daemonset.template.generation";
@@ -162,8 +162,9 @@ fn validate_strategy(strategy: &Value, path: &Path, errors: &mut Errors) {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::json;
+
+    use super::*;
 
     #[test]
     fn strategies_are_validated() {

@@ -1,14 +1,14 @@
 //! Deployment (apps/v1).
 
+use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy, Subresource};
+use apiserver_core::tables::cells;
+use apiserver_validation::fields::{Fields, FieldsMut};
+use apiserver_validation::{Errors, Path, percent};
 use keelson_objects::field::FieldError;
 use serde_json::{Value, json};
 
 use super::pod::{defaults, template};
 use super::replicas;
-use crate::fields::{Fields, FieldsMut};
-use crate::registry::{Cell, Column, Context, Kind, Strategy, Subresource};
-use crate::tables::cells;
-use crate::validation::{Errors, Path, percent};
 
 /// Describes the Deployment resource for the registry: its names, table columns, subresources and strategy.
 pub fn kind() -> Kind {
@@ -72,7 +72,7 @@ impl Strategy for DeploymentStrategy {
         let (now, before) = (deployment.sub("metadata"), old.sub("metadata"));
         let generation = before.int("generation").unwrap_or(0);
         let counted = now.int("generation").unwrap_or(0) > generation;
-        if !counted && !crate::validation::meta::unchanged(deployment, old, "annotations") {
+        if !counted && !apiserver_validation::meta::unchanged(deployment, old, "annotations") {
             deployment.object("metadata").put("generation", generation + 1);
         }
     }

@@ -1,12 +1,11 @@
 //! DeviceClass (resource.k8s.io/v1): which devices the requests that name it can get, and how these are configured.
 
+use apiserver_core::registry::{Context, Kind, Strategy};
+use apiserver_validation::devices::{MAX_LIST_ITEMS, configuration, selector};
+use apiserver_validation::fields::Fields;
+use apiserver_validation::{Errors, Path, lists, names, quantities};
 use keelson_objects::field::FieldError;
 use serde_json::Value;
-
-use crate::fields::Fields;
-use crate::registry::{Context, Kind, Strategy};
-use crate::validation::devices::{MAX_LIST_ITEMS, configuration, selector};
-use crate::validation::{Errors, Path, lists, names, quantities};
 
 pub fn kind() -> Kind {
     Kind::new("resource.k8s.io", "v1", "DeviceClass", "deviceclasses")

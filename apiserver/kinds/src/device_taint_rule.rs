@@ -1,12 +1,11 @@
 //! DeviceTaintRule (resource.k8s.io/v1): a taint that an administrator puts on devices, whatever their driver publishes (KEP-5055).
 
+use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy, Subresource};
+use apiserver_core::tables::cells;
+use apiserver_validation::fields::{Fields, FieldsMut};
+use apiserver_validation::{Errors, Path, conditions, devices, names};
 use keelson_objects::field::FieldError;
 use serde_json::Value;
-
-use crate::fields::{Fields, FieldsMut};
-use crate::registry::{Cell, Column, Context, Kind, Strategy, Subresource};
-use crate::tables::cells;
-use crate::validation::{Errors, Path, conditions, devices, names};
 
 const MAX_CONDITIONS: usize = 8;
 

@@ -2,13 +2,12 @@
 
 use std::collections::HashSet;
 
+use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy};
+use apiserver_core::tables::cells;
+use apiserver_validation::fields::{Fields, FieldsMut};
+use apiserver_validation::{Errors, Path, ips, meta, names, ports};
 use keelson_objects::field::FieldError;
 use serde_json::Value;
-
-use crate::fields::{Fields, FieldsMut};
-use crate::registry::{Cell, Column, Context, Kind, Strategy};
-use crate::tables::cells;
-use crate::validation::{Errors, Path, ips, meta, names, ports};
 
 const ENDPOINTS: usize = 1000;
 const PORTS: usize = 20_000;
@@ -238,8 +237,9 @@ fn validate_ports(all: &[Value], path: &Path, errors: &mut Errors) {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::json;
+
+    use super::*;
 
     #[test]
     fn a_slice_shows_ports_and_addresses() {

@@ -1,13 +1,12 @@
 //! Endpoints (core/v1), the older form of EndpointSlice.
 
+use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy};
+use apiserver_core::tables::cells;
+use apiserver_validation::fields::{Fields, FieldsMut};
+pub use apiserver_validation::ips::reachable_ip;
+use apiserver_validation::{Errors, Path, names, ports};
 use keelson_objects::field::FieldError;
 use serde_json::Value;
-
-use crate::fields::{Fields, FieldsMut};
-use crate::registry::{Cell, Column, Context, Kind, Strategy};
-use crate::tables::cells;
-pub use crate::validation::ips::reachable_ip;
-use crate::validation::{Errors, Path, names, ports};
 
 pub fn kind() -> Kind {
     let kind = Kind::new("", "v1", "Endpoints", "endpoints")
@@ -125,8 +124,9 @@ fn validate_port(port: &Value, named: bool, path: &Path, errors: &mut Errors) {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::json;
+
+    use super::*;
 
     #[test]
     fn three_addresses_are_shown_and_the_rest_counted() {

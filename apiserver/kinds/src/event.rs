@@ -1,12 +1,11 @@
 //! Event (core/v1): what happened to an object, as its component tells it. `events_event` shows the same events.
 
+use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy};
+use apiserver_core::tables::cells;
+use apiserver_validation::fields::Fields;
+use apiserver_validation::{Errors, Path, names};
 use keelson_objects::field::FieldError;
 use serde_json::Value;
-
-use crate::fields::Fields;
-use crate::registry::{Cell, Column, Context, Kind, Strategy};
-use crate::tables::cells;
-use crate::validation::{Errors, Path, names};
 
 pub fn kind() -> Kind {
     let mut kind = Kind::new("", "v1", "Event", "events").short_names(&["ev"]).columns(columns());
@@ -149,8 +148,9 @@ fn validate(event: &Value, errors: &mut Errors) {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::json;
+
+    use super::*;
 
     #[test]
     fn an_event_lies_where_its_object_lies() {

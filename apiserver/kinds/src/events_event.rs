@@ -1,12 +1,12 @@
 //! Event (events.k8s.io/v1): the events of the core group under newer names, and with stricter rules for new ones.
 
+use apiserver_core::registry::{Context, Kind, Strategy, Translation};
+use apiserver_validation::fields::{Fields, FieldsMut};
+use apiserver_validation::{Errors, Path};
 use keelson_objects::field::FieldError;
 use serde_json::Value;
 
 use super::event;
-use crate::fields::{Fields, FieldsMut};
-use crate::registry::{Context, Kind, Strategy, Translation};
-use crate::validation::{Errors, Path};
 
 /// Own names, with those of the core group.
 const NAMES: &[(&str, &str)] = &[
@@ -136,8 +136,9 @@ fn validate_series(event: &Value, errors: &mut Errors) {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::json;
+
+    use super::*;
 
     #[test]
     fn both_names_are_of_one_event() {

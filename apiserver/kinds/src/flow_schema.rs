@@ -1,15 +1,14 @@
 //! FlowSchema (flowcontrol.apiserver.k8s.io/v1): which requests belong to a priority level.
 
+use apiserver_core::defaults::flow_control as defaults;
+use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy, Subresource};
+use apiserver_core::tables::cells;
+use apiserver_validation::conditions::condition;
+use apiserver_validation::fields::{Fields, FieldsMut, same};
+use apiserver_validation::lists::ANY;
+use apiserver_validation::{Errors, Path, lists, names};
 use keelson_objects::field::FieldError;
 use serde_json::Value;
-
-use crate::conditions::condition;
-use crate::defaults::flow_control as defaults;
-use crate::fields::{Fields, FieldsMut, same};
-use crate::registry::{Cell, Column, Context, Kind, Strategy, Subresource};
-use crate::tables::cells;
-use crate::validation::lists::{self, ANY};
-use crate::validation::{Errors, Path, names};
 
 const VERBS: &[&str] = &["create", "delete", "deletecollection", "get", "list", "patch", "proxy", "update", "watch"];
 /// The kinds of subjects, each with the field that names one.

@@ -3,12 +3,12 @@
 //! What this version has no words for is in annotations, in upstream's form: who changes an autoscaler by this version
 //! leaves the rest of it as it is.
 
-use keelson_objects::quantity::Quantity;
+use apiserver_core::registry::{Kind, Translation};
+use apiserver_validation::fields::{Fields, FieldsMut};
+use keelson_formats::quantity::Quantity;
 use serde_json::{Map, Value, json};
 
 use super::horizontal_pod_autoscaler::{USUAL_PERCENT, cpu_time, of_version};
-use crate::fields::{Fields, FieldsMut};
-use crate::registry::{Kind, Translation};
 
 const METRICS: &str = "autoscaling.alpha.kubernetes.io/metrics";
 const CURRENT: &str = "autoscaling.alpha.kubernetes.io/current-metrics";

@@ -1,12 +1,11 @@
 //! IngressClass (networking.k8s.io/v1): which controller serves an Ingress.
 
+use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy};
+use apiserver_core::tables::cells;
+use apiserver_validation::fields::Fields;
+use apiserver_validation::{Errors, Path, names, references};
 use keelson_objects::field::FieldError;
 use serde_json::Value;
-
-use crate::fields::Fields;
-use crate::registry::{Cell, Column, Context, Kind, Strategy};
-use crate::tables::cells;
-use crate::validation::{Errors, Path, names, references};
 
 const CONTROLLER: usize = 250;
 

@@ -1,12 +1,11 @@
 //! IPAddress (networking.k8s.io/v1): an address that somebody has. Those of Services are written with them.
 
+use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy};
+use apiserver_core::tables::cells;
+use apiserver_validation::fields::Fields;
+use apiserver_validation::{Errors, Path, ips, names};
 use keelson_objects::field::FieldError;
 use serde_json::{Value, json};
-
-use crate::fields::Fields;
-use crate::registry::{Cell, Column, Context, Kind, Strategy};
-use crate::tables::cells;
-use crate::validation::{Errors, Path, ips, names};
 
 /// Where they lie in the store, each under its address.
 pub const PREFIX: &str = "/registry/ipaddresses/";

@@ -1,12 +1,11 @@
 //! Lease (coordination.k8s.io/v1).
 
+use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy};
+use apiserver_core::tables::cells;
+use apiserver_validation::fields::{Fields, FieldsMut};
+use apiserver_validation::{Errors, Path};
 use keelson_objects::field::FieldError;
 use serde_json::Value;
-
-use crate::fields::{Fields, FieldsMut};
-use crate::registry::{Cell, Column, Context, Kind, Strategy};
-use crate::tables::cells;
-use crate::validation::{Errors, Path};
 
 pub fn kind() -> Kind {
     Kind::new("coordination.k8s.io", "v1", "Lease", "leases")

@@ -8,7 +8,6 @@
 mod admission_checks;
 mod admission_policy;
 pub mod api_service;
-mod binding;
 mod certificate_signing_request;
 mod cluster_role;
 mod cluster_role_binding;
@@ -74,25 +73,17 @@ mod storage_version_migration;
 mod validating_admission_policy;
 mod validating_admission_policy_binding;
 mod validating_webhook_configuration;
+mod virtual_kinds;
 mod volume_attachment;
 mod volume_attributes_class;
 mod webhook_configuration;
 
-use apiserver_core::{cache, certificates, cluster, defaults, port_range, registry, request, tables};
-use apiserver_expressions as expressions;
-use apiserver_handlers::{measurements, proxy, reviews, streams, subresources};
-use apiserver_storage as storage;
-use apiserver_validation::{amounts, conditions, pods};
-
-pub use apiserver_validation::{self as validation, fields};
-
-use crate::registry::Kind;
+use apiserver_core::registry::Kind;
 
 /// Every built-in kind. A new module is served once it is in this list.
 pub fn all() -> Vec<Kind> {
     let stored = vec![
         api_service::kind(),
-        binding::kind(),
         certificate_signing_request::kind(),
         cluster_role::kind(),
         cluster_role_binding::kind(),
@@ -158,7 +149,7 @@ pub fn all() -> Vec<Kind> {
         volume_attachment::kind(),
         volume_attributes_class::kind(),
     ];
-    stored.into_iter().chain(reviews::kinds()).chain(measurements::kinds()).collect()
+    stored.into_iter().chain(virtual_kinds::all()).collect()
 }
 
 #[cfg(test)]
@@ -173,7 +164,7 @@ mod tests {
         for kind in &kinds {
             let key = (kind.group.clone(), kind.version.clone(), kind.resource.clone());
             assert!(seen.insert(key), "{kind:?} is there twice");
-            let is_stored = kind.translation.is_none() && kind.answered_by.is_none();
+            let is_stored = kind.has_own_storage();
             assert!(!is_stored || keys.insert(kind.storage_prefix.clone()), "{kind:?} shares its place in the store");
             assert!(kind.storage_prefix.starts_with("/registry/") && kind.storage_prefix.ends_with('/'));
         }

@@ -2,14 +2,13 @@
 
 use std::collections::{BTreeSet, HashSet};
 
+use apiserver_core::registry::{Context, Kind, Strategy};
+use apiserver_validation::fields::{Fields, FieldsMut};
+use apiserver_validation::quantities::may_overcommit;
+use apiserver_validation::{Errors, Path, names, quantity_of};
+use keelson_formats::quantity::Quantity;
 use keelson_objects::field::FieldError;
-use keelson_objects::quantity::Quantity;
 use serde_json::Value;
-
-use crate::fields::{Fields, FieldsMut};
-use crate::registry::{Context, Kind, Strategy};
-use crate::validation::quantities::may_overcommit;
-use crate::validation::{Errors, Path, names, quantity_of};
 
 const LISTS: &[&str] = &["max", "min", "default", "defaultRequest", "maxLimitRequestRatio"];
 
@@ -136,8 +135,9 @@ fn validate_amounts(limit: &Value, name: &str, path: &Path, errors: &mut Errors)
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::json;
+
+    use super::*;
 
     #[test]
     fn a_containers_defaults_follow_from_its_limits() {

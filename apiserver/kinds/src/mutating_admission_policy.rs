@@ -1,16 +1,15 @@
 //! MutatingAdmissionPolicy (admissionregistration.k8s.io/v1): expressions that say how objects are changed before they are
 //! stored.
 
+use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy};
+pub use apiserver_expressions::result_of;
+use apiserver_expressions::{Compiler, Names};
+use apiserver_validation::fields::Fields;
+use apiserver_validation::{Errors, Path};
 use keelson_objects::field::FieldError;
 use serde_json::Value;
 
-use super::admission_policy;
-use super::{admission_checks, policy_checks};
-pub use crate::expressions::result_of;
-use crate::expressions::{Compiler, Names};
-use crate::fields::Fields;
-use crate::registry::{Cell, Column, Context, Kind, Strategy};
-use crate::validation::{Errors, Path};
+use super::{admission_checks, admission_policy, policy_checks};
 
 /// Nothing else has an object that could be changed.
 const OPERATIONS: &[&str] = &["CREATE", "UPDATE"];

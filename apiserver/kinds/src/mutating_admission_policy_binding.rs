@@ -1,13 +1,13 @@
 //! MutatingAdmissionPolicyBinding (admissionregistration.k8s.io/v1): where a policy changes objects, with which parameters.
 
+use apiserver_core::registry::{Context, Kind, Strategy};
+use apiserver_validation::fields::Fields;
+use apiserver_validation::{Errors, Path};
 use keelson_objects::field::FieldError;
 use serde_json::Value;
 
-use super::policy_checks;
-use super::{admission_policy, mutating_admission_policy::only_writes};
-use crate::fields::Fields;
-use crate::registry::{Context, Kind, Strategy};
-use crate::validation::{Errors, Path};
+use super::mutating_admission_policy::only_writes;
+use super::{admission_policy, policy_checks};
 
 pub fn kind() -> Kind {
     admission_policy::binding_of("MutatingAdmissionPolicyBinding", "mutatingadmissionpolicybindings")

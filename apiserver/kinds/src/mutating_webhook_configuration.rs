@@ -1,7 +1,8 @@
 //! MutatingWebhookConfiguration (admissionregistration.k8s.io/v1): who may change objects before they are stored.
 
+use apiserver_core::registry::Kind;
+
 use super::webhook_configuration;
-use crate::registry::Kind;
 
 pub fn kind() -> Kind {
     webhook_configuration::of("MutatingWebhookConfiguration", "mutatingwebhookconfigurations")

@@ -1,12 +1,11 @@
 //! Namespace (core/v1): deleting one is a process, which its own finalizer holds open.
 
+use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy, Subresource, Variant, Verb};
+use apiserver_core::tables::cells;
+use apiserver_validation::fields::{Fields, FieldsMut};
+use apiserver_validation::{Errors, Path, names};
 use keelson_objects::field::FieldError;
 use serde_json::{Value, json};
-
-use crate::fields::{Fields, FieldsMut};
-use crate::registry::{Cell, Column, Context, Kind, Strategy, Subresource, Variant, Verb};
-use crate::tables::cells;
-use crate::validation::{Errors, Path, names};
 
 const FINALIZER: &str = "kubernetes";
 const NAME_LABEL: &str = "kubernetes.io/metadata.name";

@@ -1,12 +1,11 @@
 //! NetworkPolicy (networking.k8s.io/v1).
 
+use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy};
+use apiserver_core::tables::cells;
+use apiserver_validation::fields::{Fields, FieldsMut};
+use apiserver_validation::{Errors, Path, ips, ports, selectors};
 use keelson_objects::field::FieldError;
 use serde_json::{Value, json};
-
-use crate::fields::{Fields, FieldsMut};
-use crate::registry::{Cell, Column, Context, Kind, Strategy};
-use crate::tables::cells;
-use crate::validation::{Errors, Path, ips, ports, selectors};
 
 const TYPES: &[&str] = &["Ingress", "Egress"];
 /// The lists of rules, with what each calls its peers.

@@ -3,16 +3,15 @@
 use std::collections::HashSet;
 use std::net::IpAddr;
 
+use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy, Subresource, Verb};
+use apiserver_core::tables::cells;
+use apiserver_validation::fields::{Fields, FieldsMut};
+use apiserver_validation::{Errors, Path, quantity_of, resource_quantity};
 use ipnet::IpNet;
 use keelson_objects::field::FieldError;
 use serde_json::{Value, json};
 
 use super::pod::placement;
-use crate::fields::{Fields, FieldsMut};
-use crate::proxy::OfNode;
-use crate::registry::{Cell, Column, Context, Kind, Strategy, Subresource, Verb};
-use crate::tables::cells;
-use crate::validation::{Errors, Path, quantity_of, resource_quantity};
 
 const ROLE_PREFIX: &str = "node-role.kubernetes.io/";
 const ROLE: &str = "kubernetes.io/role";
@@ -26,7 +25,7 @@ pub fn kind() -> Kind {
         .selectable_field("spec.unschedulable", |node| {
             node.sub("spec").flag("unschedulable").unwrap_or(false).to_string()
         })
-        .subresource(Subresource::connect("proxy", Some(("", "v1", "NodeProxyOptions")), Verb::PROXY, OfNode))
+        .subresource(Subresource::connect("proxy", Some(("", "v1", "NodeProxyOptions")), Verb::PROXY))
         .subresource(Subresource::status())
         .strategy(NodeStrategy)
 }
@@ -186,7 +185,7 @@ fn validate_pod_ranges(spec: &Value, errors: &mut Errors) {
     let path = root.child("podCIDRs");
     let mut families = [0, 0];
     for (index, range) in spec.strings("podCIDRs").enumerate() {
-        match crate::validation::ips::cidr(range, &path.index(index), errors) {
+        match apiserver_validation::ips::cidr(range, &path.index(index), errors) {
             Some(IpNet::V4(_)) => families[0] += 1,
             Some(IpNet::V6(_)) => families[1] += 1,
             None => {}

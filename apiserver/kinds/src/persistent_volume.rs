@@ -1,5 +1,9 @@
 //! PersistentVolume (core/v1).
 
+use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy, Subresource};
+use apiserver_core::tables::cells;
+use apiserver_validation::fields::{Fields, FieldsMut, same};
+use apiserver_validation::{Errors, Path, files, names, quantity_of, resource_quantity, storage};
 use keelson_objects::field::FieldError;
 use keelson_objects::storage::{kept, sized};
 use keelson_volume::{Volume, image, moves};
@@ -8,10 +12,6 @@ use serde_json::{Value, json};
 use super::persistent_volume_claim::CONTROLLER_MANAGER;
 use super::pod::volumes::{self, SourceRule};
 use super::pod::{placement, warnings};
-use crate::fields::{Fields, FieldsMut, same};
-use crate::registry::{Cell, Column, Context, Kind, Strategy, Subresource};
-use crate::tables::cells;
-use crate::validation::{Errors, Path, files, names, quantity_of, resource_quantity, storage};
 
 /// The sources that a pod's volume can have as well, in upstream's order.
 const SHARED: &[&str] = &[

@@ -1,14 +1,13 @@
 //! PersistentVolumeClaim (core/v1), and the templates of claims that StatefulSets have.
 
+use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy, Subresource};
+use apiserver_core::tables::cells;
+use apiserver_validation::fields::{Fields, FieldsMut, same};
+use apiserver_validation::{Errors, Path, claims, quantity_of, storage};
 use keelson_objects::field::FieldError;
 use keelson_objects::meta;
 use keelson_objects::storage::{BETA_CLASS, PROVISIONER, sized};
 use serde_json::{Value, json};
-
-use crate::fields::{Fields, FieldsMut, same};
-use crate::registry::{Cell, Column, Context, Kind, Strategy, Subresource};
-use crate::tables::cells;
-use crate::validation::{Errors, Path, claims, quantity_of, storage};
 
 /// The only user who moves and converts local volumes.
 pub(super) const CONTROLLER_MANAGER: &str = "system:kube-controller-manager";

@@ -1,12 +1,11 @@
 //! PodDisruptionBudget (policy/v1): how many pods of an application have to stay when some are evicted.
 
+use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy, Subresource};
+use apiserver_core::tables::cells;
+use apiserver_validation::fields::{Fields, FieldsMut};
+use apiserver_validation::{Errors, Path, percent, selectors};
 use keelson_objects::field::FieldError;
 use serde_json::{Value, json};
-
-use crate::fields::{Fields, FieldsMut};
-use crate::registry::{Cell, Column, Context, Kind, Strategy, Subresource};
-use crate::tables::cells;
-use crate::validation::{Errors, Path, percent, selectors};
 
 const COUNTS: &[&str] = &["disruptionsAllowed", "currentHealthy", "desiredHealthy", "expectedPods"];
 
@@ -78,7 +77,7 @@ impl Strategy for BudgetStrategy {
 
     /// Upstream has no rule of its own for these names.
     fn validate_name(&self, name: &str, _prefix: bool) -> Vec<String> {
-        crate::validation::names::path_segment(name)
+        apiserver_validation::names::path_segment(name)
     }
 
     fn validate_status_update(&self, _context: &Context<'_>, budget: &Value, _old: &Value) -> Vec<FieldError> {

@@ -1,13 +1,13 @@
 //! PodTemplate (core/v1): a template by itself, for controllers of others.
 
+use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy};
+use apiserver_core::tables::cells;
+use apiserver_validation::fields::{Fields, FieldsMut};
+use apiserver_validation::{Errors, Path};
 use keelson_objects::field::FieldError;
 use serde_json::Value;
 
 use super::pod::{defaults, template, warnings};
-use crate::fields::{Fields, FieldsMut};
-use crate::registry::{Cell, Column, Context, Kind, Strategy};
-use crate::tables::cells;
-use crate::validation::{Errors, Path};
 
 pub fn kind() -> Kind {
     Kind::new("", "v1", "PodTemplate", "podtemplates")

@@ -2,13 +2,13 @@
 
 use std::collections::HashSet;
 
+use apiserver_expressions::{Compiler, Names, Variables};
+use apiserver_validation::fields::Fields;
+use apiserver_validation::{Errors, Path, names, selectors};
 use keelson_cel::is_identifier;
 use serde_json::Value;
 
 use super::admission_checks;
-use crate::expressions::{Compiler, Names, Variables};
-use crate::fields::Fields;
-use crate::validation::{Errors, Path, names, selectors};
 
 const NOT_FOUND_ACTIONS: &[&str] = &["Allow", "Deny"];
 

@@ -1,13 +1,12 @@
 //! PriorityClass (scheduling.k8s.io/v1): names for priorities.
 
+pub use apiserver_core::defaults::priority_classes::SYSTEM;
+use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy};
+use apiserver_core::tables::cells;
+use apiserver_validation::fields::Fields;
+use apiserver_validation::{Errors, Path};
 use keelson_objects::field::FieldError;
 use serde_json::Value;
-
-pub use crate::defaults::priority_classes::SYSTEM;
-use crate::fields::Fields;
-use crate::registry::{Cell, Column, Context, Kind, Strategy};
-use crate::tables::cells;
-use crate::validation::{Errors, Path};
 
 const SYSTEM_PREFIX: &str = "system-";
 const HIGHEST_OF_USERS: i64 = 1_000_000_000;
@@ -95,8 +94,9 @@ fn validate(class: &Value, errors: &mut Errors) {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::json;
+
+    use super::*;
 
     #[test]
     fn system_classes_are_fixed() {

@@ -1,14 +1,14 @@
 //! PriorityLevelConfiguration (flowcontrol.apiserver.k8s.io/v1): a share of the server, and its queues.
 
+use apiserver_core::defaults::flow_control as defaults;
+use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy, Subresource};
+use apiserver_core::tables::cells;
+use apiserver_validation::fields::{Fields, FieldsMut};
+use apiserver_validation::{Errors, Path, lists};
 use keelson_objects::field::FieldError;
 use serde_json::Value;
 
 use super::flow_schema::fixed_spec;
-use crate::defaults::flow_control as defaults;
-use crate::fields::{Fields, FieldsMut};
-use crate::registry::{Cell, Column, Context, Kind, Strategy, Subresource};
-use crate::tables::cells;
-use crate::validation::{Errors, Path, lists};
 
 /// The fields of `queuing` with their defaults.
 const QUEUING: [(&str, i64); 3] = [("queueLengthLimit", 50), ("queues", 64), ("handSize", 8)];

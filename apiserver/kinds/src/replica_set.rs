@@ -1,14 +1,14 @@
 //! ReplicaSet (apps/v1).
 
+use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy, Subresource};
+use apiserver_core::tables::cells;
+use apiserver_validation::fields::{Fields, FieldsMut};
+use apiserver_validation::{Errors, Path};
 use keelson_objects::field::FieldError;
 use serde_json::{Value, json};
 
 use super::pod::{defaults, template};
 use super::replicas;
-use crate::fields::{Fields, FieldsMut};
-use crate::registry::{Cell, Column, Context, Kind, Strategy, Subresource};
-use crate::tables::cells;
-use crate::validation::{Errors, Path};
 
 pub fn kind() -> Kind {
     let mut columns = vec![

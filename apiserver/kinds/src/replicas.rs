@@ -1,12 +1,12 @@
 //! What the kinds that keep a number of pods have in common.
 
+use apiserver_core::registry::{ScaleFields, Subresource};
+use apiserver_validation::fields::Fields;
+use apiserver_validation::{Errors, Path, selectors};
 use keelson_objects::field::FieldError;
 use serde_json::Value;
 
 use super::pod::template;
-use crate::fields::Fields;
-use crate::registry::{ScaleFields, Subresource};
-use crate::validation::{Errors, Path, selectors};
 
 pub fn scale() -> Subresource {
     Subresource::scale(ScaleFields {

@@ -1,14 +1,14 @@
 //! ResourceClaim (resource.k8s.io/v1): a request for devices, and those that have been allocated for it.
 
+use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy, Subresource};
+use apiserver_core::tables::cells;
+use apiserver_validation::devices::MAX_LIST_ITEMS;
+use apiserver_validation::fields::{Fields, FieldsMut};
+use apiserver_validation::{Errors, Path, devices, lists, names};
 use keelson_objects::field::FieldError;
 use serde_json::Value;
 
 use super::pod::placement;
-use crate::fields::{Fields, FieldsMut};
-use crate::registry::{Cell, Column, Context, Kind, Strategy, Subresource};
-use crate::tables::cells;
-use crate::validation::devices::{self, MAX_LIST_ITEMS};
-use crate::validation::{Errors, Path, lists, names};
 
 const MAX_CONSUMERS: usize = 256;
 const ADMIN_ACCESS: &str = "resource.kubernetes.io/admin-access";
@@ -39,8 +39,7 @@ pub(super) fn validate_spec(context: &Context<'_>, spec: &Value, path: &Path, er
     devices::claim(claim, &path, errors);
     let is_privileged = |request: &Value| request.sub("exactly").flag("adminAccess") == Some(true);
     let Some(index) = claim.items("requests").iter().position(is_privileged) else { return };
-    let namespace =
-        context.cluster.cached("", "namespaces", "", context.namespace).and_then(|entry| entry.value().ok());
+    let namespace = context.cluster.get("", "namespaces", "", context.namespace).and_then(|entry| entry.value().ok());
     if namespace.is_none_or(|namespace| namespace.at(&["metadata", "labels", ADMIN_ACCESS]) != "true") {
         let why =
             format!("admin access to devices requires the `{ADMIN_ACCESS}: true` label on the containing namespace");

@@ -1,12 +1,12 @@
 //! ResourceClaimTemplate (resource.k8s.io/v1): what the claim of each pod that names it would ask for.
 
+use apiserver_core::registry::{Context, Kind, Strategy};
+use apiserver_validation::fields::Fields;
+use apiserver_validation::{Errors, Path, meta};
 use keelson_objects::field::FieldError;
 use serde_json::Value;
 
 use super::resource_claim::{same_spec, validate_spec};
-use crate::fields::Fields;
-use crate::registry::{Context, Kind, Strategy};
-use crate::validation::{Errors, Path, meta};
 
 pub fn kind() -> Kind {
     Kind::new("resource.k8s.io", "v1", "ResourceClaimTemplate", "resourceclaimtemplates").strategy(TemplateStrategy)

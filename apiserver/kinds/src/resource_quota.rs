@@ -2,13 +2,12 @@
 
 use std::collections::HashSet;
 
+use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy, Subresource};
+use apiserver_core::tables::cells;
+use apiserver_validation::fields::{Fields, FieldsMut};
+use apiserver_validation::{Errors, Path, names, quantity_of, resource_quantity};
 use keelson_objects::field::FieldError;
 use serde_json::{Value, json};
-
-use crate::fields::{Fields, FieldsMut};
-use crate::registry::{Cell, Column, Context, Kind, Strategy, Subresource};
-use crate::tables::cells;
-use crate::validation::{Errors, Path, names, quantity_of, resource_quantity};
 
 const COMPUTE: &[&str] = &[
     "cpu",
@@ -170,7 +169,7 @@ fn validate_scopes(spec: &Value, path: &Path, errors: &mut Errors) {
 fn validate_selector(spec: &Value, path: &Path, errors: &mut Errors) {
     let selector = path.child("scopeSelector");
     let path = selector.child("matchExpressions");
-    let scopes = crate::validation::lists::texts(spec.sub("scopeSelector").items("matchExpressions"), "scopeName");
+    let scopes = apiserver_validation::lists::texts(spec.sub("scopeSelector").items("matchExpressions"), "scopeName");
     if CONFLICTS.iter().any(|pair| pair.iter().all(|scope| scopes.contains(scope))) {
         errors.invalid(&path, spec.sub("scopes").clone(), "conflicting scopes");
     }

@@ -1,13 +1,13 @@
 //! ResourceSlice (resource.k8s.io/v1): the devices that a driver offers, and the nodes that reach them.
 
+use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy, at};
+use apiserver_core::tables::cells;
+use apiserver_validation::fields::{Fields, FieldsMut};
+use apiserver_validation::{Errors, Path, devices, lists, meta, names};
 use keelson_objects::field::FieldError;
 use serde_json::Value;
 
 use super::pod::placement;
-use crate::fields::{Fields, FieldsMut};
-use crate::registry::{Cell, Column, Context, Kind, Strategy, at};
-use crate::tables::cells;
-use crate::validation::{Errors, Path, devices, lists, meta, names};
 
 const MAX_DEVICES: usize = 128;
 const MAX_TAINTS: usize = 16;

@@ -1,13 +1,12 @@
 //! Role (rbac.authorization.k8s.io/v1), and what it has in common with ClusterRole.
 
+use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy};
+use apiserver_core::tables::cells;
+use apiserver_validation::fields::Fields;
+use apiserver_validation::{Errors, Path, selectors};
 use keelson_objects::field::FieldError;
 use keelson_objects::names::path_segment;
 use serde_json::Value;
-
-use crate::fields::Fields;
-use crate::registry::{Cell, Column, Context, Kind, Strategy};
-use crate::tables::cells;
-use crate::validation::{Errors, Path, selectors};
 
 pub(super) const GROUP: &str = "rbac.authorization.k8s.io";
 

@@ -1,14 +1,14 @@
 //! RoleBinding (rbac.authorization.k8s.io/v1), and what it has in common with ClusterRoleBinding.
 
+use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy};
+use apiserver_core::tables::cells;
+use apiserver_validation::fields::{Fields, same};
+use apiserver_validation::{Errors, Path, names};
 use keelson_objects::field::FieldError;
 use keelson_objects::names::path_segment;
 use serde_json::Value;
 
 use super::role::GROUP;
-use crate::fields::{Fields, same};
-use crate::registry::{Cell, Column, Context, Kind, Strategy};
-use crate::tables::cells;
-use crate::validation::{Errors, Path, names};
 
 pub fn kind() -> Kind {
     Kind::new(GROUP, "v1", "RoleBinding", "rolebindings").columns(columns()).strategy(BindingStrategy)

@@ -2,14 +2,14 @@
 
 use std::collections::HashSet;
 
+use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy};
+use apiserver_core::tables::cells;
+use apiserver_validation::fields::Fields;
+use apiserver_validation::{Errors, Path, meta, names};
 use keelson_objects::field::FieldError;
 use serde_json::{Value, json};
 
 use super::pod::{placement, resources, warnings};
-use crate::fields::Fields;
-use crate::registry::{Cell, Column, Context, Kind, Strategy};
-use crate::tables::cells;
-use crate::validation::{Errors, Path, meta, names};
 
 pub fn kind() -> Kind {
     Kind::new("node.k8s.io", "v1", "RuntimeClass", "runtimeclasses")

@@ -1,15 +1,15 @@
 //! Secret (core/v1).
 
+use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy};
+use apiserver_core::tables::cells;
+use apiserver_validation::fields::{Fields, FieldsMut};
+use apiserver_validation::{Errors, Path, names};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use keelson_objects::field::FieldError;
 use serde_json::Value;
 
 use super::config_map::{SIZE_LIMIT, decoded_length, validate_immutable};
-use crate::fields::{Fields, FieldsMut};
-use crate::registry::{Cell, Column, Context, Kind, Strategy};
-use crate::tables::cells;
-use crate::validation::{Errors, Path, names};
 
 const SERVICE_ACCOUNT_NAME: &str = "kubernetes.io/service-account.name";
 
@@ -140,8 +140,9 @@ fn json_problem(bytes: &[u8]) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::json;
+
+    use super::*;
 
     fn type_errors(secret: Value) -> Vec<String> {
         let mut errors = Errors::new();

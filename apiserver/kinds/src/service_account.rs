@@ -1,11 +1,9 @@
 //! ServiceAccount (core/v1).
 
+use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy, Subresource, Verb};
+use apiserver_core::tables::cells;
+use apiserver_validation::fields::{Fields, FieldsMut};
 use serde_json::Value;
-
-use crate::fields::{Fields, FieldsMut};
-use crate::registry::{Cell, Column, Context, Kind, Strategy, Subresource, Verb};
-use crate::subresources::token::IssueToken;
-use crate::tables::cells;
 
 pub fn kind() -> Kind {
     Kind::new("", "v1", "ServiceAccount", "serviceaccounts")
@@ -20,12 +18,7 @@ pub fn kind() -> Kind {
             ),
             cells::age_column(),
         ])
-        .subresource(Subresource::exchange(
-            "token",
-            ("authentication.k8s.io", "v1", "TokenRequest"),
-            Verb::CREATE,
-            IssueToken,
-        ))
+        .subresource(Subresource::exchange("token", ("authentication.k8s.io", "v1", "TokenRequest"), Verb::CREATE))
         .strategy(ServiceAccountStrategy)
 }
 

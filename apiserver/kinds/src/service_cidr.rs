@@ -2,14 +2,13 @@
 //!
 //! The server's own ranges are there as `kubernetes`. Others are used once their controller has made them Ready.
 
+use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy, Subresource};
+use apiserver_core::tables::cells;
+use apiserver_validation::fields::{Fields, FieldsMut};
+use apiserver_validation::{Errors, Path, ips};
 use ipnet::IpNet;
 use keelson_objects::field::FieldError;
 use serde_json::{Value, json};
-
-use crate::fields::{Fields, FieldsMut};
-use crate::registry::{Cell, Column, Context, Kind, Strategy, Subresource};
-use crate::tables::cells;
-use crate::validation::{Errors, Path, ips};
 
 pub fn kind() -> Kind {
     Kind::new("networking.k8s.io", "v1", "ServiceCIDR", "servicecidrs")

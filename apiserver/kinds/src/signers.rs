@@ -2,9 +2,8 @@
 
 use std::ops::RangeInclusive;
 
+use apiserver_validation::{Errors, Path, meta, names};
 use serde_json::Value;
-
-use crate::validation::{Errors, Path, meta, names};
 
 /// A domain, a slash, and a namespace with a name.
 const MAX_NAME_LENGTH: usize = 571;

@@ -2,16 +2,16 @@
 
 use std::collections::HashSet;
 
+use apiserver_core::registry::{Context, Kind, Strategy, Subresource};
+use apiserver_core::tables::cells;
+use apiserver_validation::claims::validate_spec as validate_claim;
+use apiserver_validation::fields::{Fields, FieldsMut, same};
+use apiserver_validation::{Errors, Path, names, percent, selectors};
 use keelson_objects::field::FieldError;
 use serde_json::{Value, json};
 
 use super::pod::{defaults, template};
 use super::{persistent_volume_claim as claims, replicas};
-use crate::fields::{Fields, FieldsMut, same};
-use crate::registry::{Context, Kind, Strategy, Subresource};
-use crate::tables::cells;
-use crate::validation::claims::validate_spec as validate_claim;
-use crate::validation::{Errors, Path, names, percent, selectors};
 
 /// What an update may change of the spec.
 const CHANGEABLE: &[&str] = &[

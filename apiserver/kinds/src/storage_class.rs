@@ -2,14 +2,14 @@
 
 use std::collections::{BTreeSet, HashSet};
 
+use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy};
+use apiserver_core::tables::cells;
+use apiserver_validation::fields::Fields;
+use apiserver_validation::{Errors, Path, meta, names, storage};
 use keelson_objects::field::FieldError;
 use serde_json::Value;
 
 use super::pod::warnings;
-use crate::fields::Fields;
-use crate::registry::{Cell, Column, Context, Kind, Strategy};
-use crate::tables::cells;
-use crate::validation::{Errors, Path, meta, names, storage};
 
 const PARAMETERS: usize = 512;
 const PARAMETERS_BYTES: usize = 256 * 1024;
@@ -144,8 +144,9 @@ fn validate_topology(term: &Value, path: &Path, errors: &mut Errors) {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::json;
+
+    use super::*;
 
     #[test]
     fn classes_are_validated() {

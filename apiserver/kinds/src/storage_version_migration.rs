@@ -1,12 +1,12 @@
 //! StorageVersionMigration (storagemigration.k8s.io/v1): asks for all objects of a resource to be stored again.
 
-use keelson_objects::{field::FieldError, names::dns1035_label, status::GroupResource};
+use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy, Subresource};
+use apiserver_validation::fields::Fields;
+use apiserver_validation::{Errors, Path, conditions, names};
+use keelson_objects::field::FieldError;
+use keelson_objects::names::dns1035_label;
+use keelson_objects::status::GroupResource;
 use serde_json::Value;
-
-use crate::conditions;
-use crate::fields::Fields;
-use crate::registry::{Cell, Column, Context, Kind, Strategy, Subresource};
-use crate::validation::{Errors, Path, names};
 
 pub fn kind() -> Kind {
     let resource = Cell::Read(|migration, _| resource(migration).to_string().into());

@@ -3,14 +3,13 @@
 
 use std::collections::HashSet;
 
+use apiserver_core::registry::{Context, Kind, Strategy};
+use apiserver_validation::fields::Fields;
+use apiserver_validation::{Errors, Path};
 use keelson_objects::field::FieldError;
 use serde_json::Value;
 
-use super::admission_policy;
-use super::policy_checks;
-use crate::fields::Fields;
-use crate::registry::{Context, Kind, Strategy};
-use crate::validation::{Errors, Path};
+use super::{admission_policy, policy_checks};
 
 const ACTIONS: &[&str] = &["Audit", "Deny", "Warn"];
 

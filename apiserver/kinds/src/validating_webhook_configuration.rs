@@ -1,7 +1,8 @@
 //! ValidatingWebhookConfiguration (admissionregistration.k8s.io/v1): who may refuse objects before they are stored.
 
+use apiserver_core::registry::Kind;
+
 use super::webhook_configuration;
-use crate::registry::Kind;
 
 pub fn kind() -> Kind {
     webhook_configuration::of("ValidatingWebhookConfiguration", "validatingwebhookconfigurations")

@@ -1,13 +1,13 @@
 //! VolumeAttachment (storage.k8s.io/v1): a driver is to attach a volume to a node, or did.
 
+use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy, Subresource};
+use apiserver_core::tables::cells;
+use apiserver_validation::fields::{Fields, FieldsMut, same};
+use apiserver_validation::{Errors, Path, names};
 use keelson_objects::field::FieldError;
 use serde_json::Value;
 
 use super::persistent_volume;
-use crate::fields::{Fields, FieldsMut, same};
-use crate::registry::{Cell, Column, Context, Kind, Strategy, Subresource};
-use crate::tables::cells;
-use crate::validation::{Errors, Path, names};
 
 const METADATA_BYTES: usize = 256 * 1024;
 const MESSAGE_BYTES: usize = 1024;

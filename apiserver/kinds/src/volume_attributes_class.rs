@@ -1,13 +1,13 @@
 //! VolumeAttributesClass (storage.k8s.io/v1): properties that a driver can give to volumes while they are used.
 
+use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy};
+use apiserver_core::tables::cells;
+use apiserver_validation::fields::{Fields, same};
+use apiserver_validation::{Errors, Path};
 use keelson_objects::field::FieldError;
 use serde_json::Value;
 
 use super::storage_class::{validate_parameters, validate_provisioner};
-use crate::fields::{Fields, same};
-use crate::registry::{Cell, Column, Context, Kind, Strategy};
-use crate::tables::cells;
-use crate::validation::{Errors, Path};
 
 pub fn kind() -> Kind {
     let driver =

@@ -2,15 +2,16 @@
 
 use std::collections::HashSet;
 
-use keelson_objects::{field::FieldError, names};
+use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy};
+use apiserver_core::tables::cells;
+use apiserver_expressions::Names;
+use apiserver_validation::fields::Fields;
+use apiserver_validation::{Errors, Path, selectors, webhooks};
+use keelson_objects::field::FieldError;
+use keelson_objects::names;
 use serde_json::Value;
 
 use super::admission_checks;
-use crate::expressions::Names;
-use crate::fields::Fields;
-use crate::registry::{Cell, Column, Context, Kind, Strategy};
-use crate::tables::cells;
-use crate::validation::{Errors, Path, selectors, webhooks};
 
 const REVIEW_VERSIONS: &[&str] = &["v1", "v1beta1"];
 /// What a webhook of v1 may have: those of v1beta1 could have more.

@@ -4,15 +4,18 @@
 
 use std::sync::Arc;
 
-use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
+use apiserver_core::authentication::x509::ClientCertificate;
+use apiserver_core::authentication::{Failure, Presented};
+use apiserver_core::metrics::requests::certificate_was_used;
+use apiserver_core::pipeline::Pipeline;
+use apiserver_core::user::User;
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use http::header::{self, HeaderMap, HeaderValue};
 use keelson_objects::status::StatusError;
 use tonic::transport::server::TcpConnectInfo;
 
-use crate::authentication::{Failure, Presented, Sources, User, x509::ClientCertificate};
 use crate::messages::message::Head;
-use crate::metrics::requests::certificate_was_used;
-use crate::pipeline::Pipeline;
 
 /// What the WebSocket subprotocol that carries a token begins with.
 const TOKEN_PROTOCOL: &str = "base64url.bearer.authorization.k8s.io.";
@@ -65,7 +68,7 @@ pub(super) async fn of_request(
     };
     presented.certificate.iter().for_each(|certificate| certificate_was_used(certificate.expires_at));
     let authenticator = &pipeline.authenticator;
-    authenticator.user_of(presented, Sources::of(pipeline)).await.map_err(|failure| {
+    authenticator.user_of(presented, pipeline.authentication_sources()).await.map_err(|failure| {
         authenticator.failures.record(&failure, head.client.address);
         failure.status()
     })

@@ -6,22 +6,25 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use apiserver_core::audit;
+use apiserver_core::audit::{Audit, Origin, Record};
+use apiserver_core::metrics::requests;
+use apiserver_core::metrics::requests::Measurement;
+use apiserver_core::pipeline::Pipeline;
+use apiserver_core::registry::Verb;
+use apiserver_core::request_info::RequestInfo;
+use apiserver_core::user::User;
+use apiserver_explain::Explain;
+use apiserver_history::History;
+use apiserver_validation::config_file::Error;
 use clap::ArgAction;
-use keelson_objects::{durations, status::StatusError};
+use keelson_formats::durations;
+use keelson_objects::status::StatusError;
 use prometheus_client::registry::Registry;
 use tokio::runtime::Handle;
 
 use super::table::Budget;
-use crate::audit::{self, Audit, Origin, Record};
-use crate::config_file::Error;
-use crate::explain::Explain;
 use crate::flow_control::{FlowControl, Held, Schema, Seats, Tenants};
-use crate::metrics::requests::{self, Measurement};
-use crate::pipeline::Pipeline;
-use crate::registry::Verb;
-use crate::request_info::RequestInfo;
-use crate::user::User;
-use apiserver_history::History;
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
 /// As upstream, a list takes a seat for each 100 kB that it handles. So does a body here, which is held while its request runs.

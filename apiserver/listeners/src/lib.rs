@@ -18,12 +18,3 @@ pub mod peer_encryption;
 pub mod peers;
 pub mod rest;
 mod table;
-
-use apiserver_core::{
-    audit, authentication, authorization, cache, caller, cluster, defaults, metrics, pipeline, reach, registry,
-    request, request_info, tables, user, yielding,
-};
-use apiserver_explain as explain;
-use apiserver_handlers::{aggregation, proxy, streams};
-use apiserver_storage as storage;
-use apiserver_validation::{amounts, config_file, fields};

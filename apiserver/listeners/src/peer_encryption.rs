@@ -1,11 +1,12 @@
 //! An API server does not start beside others whose Secrets it cannot read, or that could not read its own.
 //!
-//! Each server keeps its [samples](crate::storage::encryption::agreement) on its Lease. A server that is alone is not checked: it
+//! Each server keeps its [samples](apiserver_storage::encryption::agreement) on its Lease. A server that is alone is not checked: it
 //! starts with Secrets whose key is lost, so that they can be replaced.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use apiserver_storage::Store;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -14,8 +15,6 @@ use keelson_wire::etcdserverpb::RangeRequest;
 use serde_json::Value;
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
-
-use crate::storage::{self, Store};
 
 pub(crate) const SAMPLES: &str = "keelson.dev/encryption-samples";
 const LEASES: &str = "/registry/leases/kube-system/apiserver-";
@@ -37,7 +36,7 @@ enum Server {
 }
 
 enum Failure {
-    Store(storage::Error),
+    Store(apiserver_storage::Error),
     Mismatch(String),
 }
 

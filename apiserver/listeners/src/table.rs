@@ -116,7 +116,8 @@ pub(super) const HISTORY_FILE: &str = "/keelson/v1/history/files/";
 
 /// The first that matches counts.
 static ROUTES: &[Route] = {
-    use {Methods::*, Path::*};
+    use Methods::*;
+    use Path::*;
     const fn route(method: Methods, path: Path, handler: Handler, budget: Budget) -> Route {
         Route { method, path, handler, budget }
     }
@@ -153,7 +154,7 @@ static ROUTES: &[Route] = {
         route(Post, Is("/keelson/v1/images/chunk"), images(Operation::Write), BY_SIZE),
         route(Post, Is("/keelson/v1/images/commit"), images(Operation::Commit), LARGE),
         route(Post, Is("/keelson/v1/images/remove"), images(Operation::Remove), LARGE),
-        route(Any, BeginsWith(crate::caller::PREFIX), Handler::NotFound, LIGHT),
+        route(Any, BeginsWith(apiserver_core::caller::PREFIX), Handler::NotFound, LIGHT),
         route(GetOrHead, Is(""), Handler::Page(Page::Paths), LIGHT),
         route(GetOrHead, Is("/version"), Handler::Page(Page::Version), LIGHT),
         route(GetOrHead, Is("/metrics"), Handler::Page(Page::Metrics), METRICS),

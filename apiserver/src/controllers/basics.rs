@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
+use apiserver_core::cluster::Cluster;
+use apiserver_core::registry::ClusterView;
+use apiserver_core::request::Request;
+use apiserver_kinds::priority_class;
 use keelson_objects::status::StatusError;
 use serde_json::{Value, json};
-
-use crate::cluster::Cluster;
-use crate::kinds::priority_class;
-use crate::request::Request;
 
 /// People may delete them.
 const POLL_EVERY: Duration = Duration::from_secs(10);

@@ -1,18 +1,18 @@
 //! The objects that a cluster has from its first second: the system namespaces, the `kubernetes` Service,
 //! the Service at whose address the cluster's DNS responds, and the built-in StorageClasses.
 
-use std::{net::IpAddr, sync::Arc, time::Duration};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
 
+use apiserver_core::pipeline::Pipeline;
+use apiserver_core::registry::Verb;
+use apiserver_core::request::Request;
 use bytes::Bytes;
 use keelson_objects::keys;
 use keelson_objects::status::StatusError;
 use keelson_objects::storage::{ALIASES, DEFAULT_CLASS, directories, kept, sized};
 use serde_json::{Value, json};
-
-use crate::{
-    pipeline::{Pipeline, Request},
-    registry::Verb,
-};
 
 const NAMESPACES: &[&str] = &["kube-system", "kube-public", "kube-node-lease", "default"];
 const PAUSE: Duration = Duration::from_millis(200);
@@ -76,7 +76,7 @@ async fn ensure(pipeline: &Arc<Pipeline>) {
             json!({ "metadata": { "name": namespace, "labels": { "kubernetes.io/metadata.name": namespace } } });
         persist(pipeline, "", "v1", "namespaces", "", namespace, object).await;
     }
-    let address = crate::kinds::service::addresses::first(pipeline.settings.service_cidr);
+    let address = apiserver_kinds::service::addresses::first(pipeline.settings.service_cidr);
     let port = pipeline.settings.secure_port;
     persist(pipeline, "", "v1", "services", "default", "kubernetes", service(address, port)).await;
     if let Some(address) = pipeline.settings.cluster_dns {

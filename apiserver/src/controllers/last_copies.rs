@@ -4,6 +4,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use apiserver_core::cluster::Cluster;
+use apiserver_core::registry::Kind;
+use apiserver_validation::fields::Fields;
 use keelson_objects::selector::label::Labels as _;
 use keelson_objects::storage::directories::NODE;
 use keelson_objects::{meta, time};
@@ -11,9 +14,6 @@ use keelson_volume::outdated::Held;
 use serde_json::Value;
 
 use super::survey::{all, ask, is_ready, kinds, withdraw_release};
-use crate::cluster::Cluster;
-use crate::fields::Fields;
-use crate::registry::Kind;
 
 const POLL: Duration = Duration::from_secs(10);
 /// A node counts as lost when it has not been Ready for so many seconds. A reboot must not leave copies that only a person frees.

@@ -2,6 +2,7 @@
 
 pub(crate) mod basics;
 pub(crate) mod bootstrap;
+pub(crate) mod bootstrap_tokens;
 pub(crate) mod credentials;
 pub(crate) mod custom;
 pub(crate) mod last_copies;

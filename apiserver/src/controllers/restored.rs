@@ -6,17 +6,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use apiserver_core::cache::Entry;
+use apiserver_core::cluster::Cluster;
+use apiserver_core::registry::Verb;
+use apiserver_core::request::Request;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use keelson_objects::patch::merge_patch;
 use keelson_objects::status::StatusError;
 use keelson_process::identity::incarnation::Component;
 use keelson_volume::restored::{claim_annotations, volume_annotations};
 use serde_json::{Map, Value, json};
-
-use crate::cache::Entry;
-use crate::cluster::Cluster;
-use crate::registry::Verb;
-use crate::request::Request;
 
 /// A store that takes no writes must not keep the server from starting. Nodes still retire whatever a request would discard.
 const TIMEOUT: Duration = Duration::from_secs(30);

@@ -7,10 +7,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use apiserver_core::cluster::Cluster;
+use apiserver_core::reach::agents::agent_address;
+use apiserver_core::reach::own::{get_from_agent, post_to_agent, read_from_agent};
+use apiserver_core::registry::{Kind, Verb};
+use apiserver_core::request::Request;
+use apiserver_validation::fields::Fields;
 use futures::{StreamExt as _, stream};
+use keelson_formats::quantity::Quantity;
 use keelson_objects::meta;
 use keelson_objects::patch::merge_patch;
-use keelson_objects::quantity::Quantity;
 use keelson_objects::status::StatusError;
 use keelson_objects::storage::sized;
 use keelson_volume::Volume;
@@ -22,13 +28,6 @@ use keelson_volume::retired::Owner;
 use serde::Deserialize as _;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};
-
-use crate::cluster::Cluster;
-use crate::fields::Fields;
-use crate::reach::agents::agent_address;
-use crate::reach::own::{get_from_agent, post_to_agent, read_from_agent};
-use crate::registry::{Kind, Verb};
-use crate::request::Request;
 
 /// The time between two rounds while a volume waits for nodes, and while one is outdated or a node has not responded.
 const POLL: Duration = Duration::from_millis(500);

@@ -29,31 +29,24 @@ mod per_thread;
 mod transaction;
 mod unary;
 
-use apiserver_validation::config_file;
-use keelson_process::Backoff;
-
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
-use keelson_process::Eagerness;
-use keelson_wire::{
-    etcdserverpb::{RangeRequest, RangeResponse, WatchResponse},
-    mvccpb::event::EventType,
-    store::{ReadIndexRequest, answer, call},
-};
-use tokio::sync::{mpsc, oneshot};
-
 pub use encrypted::decryption_error;
 use encryption::Encryption;
 pub use encryption::undecryptable;
-pub use endpoints::connect_by_tcp;
-pub use endpoints::{ConfigurationError, Connection, Endpoints, StoreTls};
-pub use endpoints::{with_tls, with_tls_trusting};
+pub use endpoints::{ConfigurationError, Connection, Endpoints, StoreTls, connect_by_tcp, with_tls, with_tls_trusting};
 pub use error::Error;
 pub use extra_operation::ExtraOperation;
+use keelson_process::{Backoff, Eagerness};
+use keelson_wire::etcdserverpb::{RangeRequest, RangeResponse, WatchResponse};
+use keelson_wire::mvccpb::event::EventType;
+use keelson_wire::store::{ReadIndexRequest, answer, call};
 use leases::Leases;
 pub use pages::Pages;
 pub use per_thread::{Lane, PerThread};
+use tokio::sync::{mpsc, oneshot};
 pub use transaction::{Condition, Outcome, Stored, Write};
 
 /// Calls that wait for the connection's task. Beyond that, callers wait to enqueue theirs.

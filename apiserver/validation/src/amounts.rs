@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use keelson_formats::quantity::Quantity;
 use keelson_objects::pod::{self, Amount};
-use keelson_objects::quantity::Quantity;
 use serde_json::Value;
 
 use crate::fields::Fields;
@@ -56,8 +56,9 @@ pub fn of_containers(spec: &Value, list: &str) -> Amounts {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::json;
+
+    use super::*;
 
     #[test]
     fn a_pods_greediest_moment_counts() {

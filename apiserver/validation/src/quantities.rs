@@ -1,6 +1,6 @@
 //! Quantities of resources.
 
-use keelson_objects::quantity::Quantity;
+use keelson_formats::quantity::Quantity;
 use serde_json::Value;
 
 use super::{Errors, Path};

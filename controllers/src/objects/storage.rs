@@ -9,7 +9,7 @@ use keelson_client::ObjectKey;
 use keelson_client::events::EventRecorder;
 use keelson_client::informer::Informer;
 use keelson_client::storage::{claim_behind, claim_of, volume_name};
-use keelson_objects::quantity::{Format, Quantity};
+use keelson_formats::quantity::{Format, Quantity};
 use keelson_objects::storage::{PROVISIONED_BY, directories};
 use keelson_volume::standby;
 

@@ -1,7 +1,7 @@
 //! Which pod template is which: equality without the hash label, and the hash that names what is made from it.
 
 use k8s_openapi::api::core::v1::PodTemplateSpec;
-use keelson_objects::quantity::Quantity;
+use keelson_formats::quantity::Quantity;
 use serde_json::Value;
 
 pub const HASH_LABEL: &str = "pod-template-hash";

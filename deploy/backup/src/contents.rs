@@ -8,7 +8,8 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Component, Path, PathBuf};
 
 use keelson_cli::{Result, manifests};
-use keelson_objects::schema::{Limits, parse_yaml};
+use keelson_formats::json::Limits;
+use keelson_formats::yaml::parse_yaml;
 use keelson_supervisor::cluster::{Cluster, Layout};
 use keelson_supervisor::files::relocate::LOST_AND_FOUND;
 use keelson_supervisor::files::{self, retried};
@@ -211,8 +212,9 @@ impl Contents {
 mod tests {
     use std::os::unix::fs::symlink;
 
-    use super::*;
     use keelson_supervisor::cluster::{Network, Settings};
+
+    use super::*;
 
     #[test]
     fn every_file_that_is_named_is_held_or_missing() -> Result<()> {

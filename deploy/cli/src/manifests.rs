@@ -2,7 +2,8 @@
 
 use std::path::Path;
 
-use keelson_objects::schema::{Limits, parse_json, parse_yaml};
+use keelson_formats::json::{Limits, parse_json};
+use keelson_formats::yaml::parse_yaml;
 use serde::de::IgnoredAny;
 use serde_json::Value;
 

@@ -168,7 +168,7 @@ impl Config {
     /// An entry replaces an earlier one of the same key, and `null` removes it.
     pub(crate) fn add(&mut self, file: &Path, source: &str) -> Result<()> {
         let source = source.trim_start_matches('\u{feff}');
-        let parsed = keelson_objects::schema::parse_yaml(source.as_bytes(), &Default::default());
+        let parsed = keelson_formats::yaml::parse_yaml(source.as_bytes(), &Default::default());
         let parsed = parsed.map_err(|error| {
             let error = Error::tried(format!("read {}", file.display()), error);
             // It comes with text that is copied from a web page, and looks like any space.

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::marker::PhantomData;
 
-use keelson_formats::yaml::from_slice;
-use keelson_objects::schema::{Limits, parse_yaml};
+use keelson_formats::json::Limits;
+use keelson_formats::yaml::{from_slice, parse_yaml};
 use serde::de::value::{MapAccessDeserializer, SeqAccessDeserializer};
 use serde::de::{Deserialize, DeserializeOwned, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_json::Value;

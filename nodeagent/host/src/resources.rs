@@ -1,7 +1,7 @@
 //! Quantities as plain numbers.
 
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
-use keelson_objects::quantity;
+use keelson_formats::quantity;
 
 fn parse(quantity: &Quantity) -> quantity::Quantity {
     // The API server lets no text through that is no quantity; zero is what upstream's readers make of one.

@@ -6,7 +6,8 @@ use std::sync::LazyLock;
 
 use k8s_openapi::api::core::v1::{Pod, ResourceRequirements};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
-use keelson_objects::quantity::{self, Format};
+use keelson_formats::quantity;
+use keelson_formats::quantity::Format;
 use nodeagent_host::resources::quantity_value;
 
 use crate::spec;

@@ -1,6 +1,6 @@
 //! What an evicted pod's status says: upstream's words, with the space at their end.
 
-use keelson_objects::quantity::{Format, Quantity};
+use keelson_formats::quantity::{Format, Quantity};
 use nodeagent_host::machine::pressure::{Resource, Shortage};
 use nodeagent_host::resources::quantity_value;
 use nodeagent_resources::spec;

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use keelson_objects::durations;
+use keelson_formats::durations;
 use nodeagent_host::machine::thresholds::Thresholds;
 
 use super::survey::{Finding, Source, Survey};

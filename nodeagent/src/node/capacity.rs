@@ -48,7 +48,7 @@ pub fn parse_reserved(pairs: &[String]) -> Result<Resources, String> {
     let mut resources = Resources::new();
     for pair in pairs.iter().filter(|pair| !pair.is_empty()) {
         let (name, amount) = pair.split_once('=').ok_or_else(|| format!("{pair:?} is not resource=amount"))?;
-        amount.parse::<keelson_objects::quantity::Quantity>().map_err(|error| format!("{pair:?}: {error}"))?;
+        amount.parse::<keelson_formats::quantity::Quantity>().map_err(|error| format!("{pair:?}: {error}"))?;
         resources.insert(name.to_owned(), Quantity(amount.to_owned()));
     }
     Ok(resources)

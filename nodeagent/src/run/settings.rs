@@ -211,7 +211,7 @@ pub fn runtime_options(options: &Options) -> Result<runtime::Options, Error> {
     let endpoint = endpoint.strip_prefix("unix://").unwrap_or(endpoint);
     let log_max_bytes = options
         .container_log_max_size
-        .parse::<keelson_objects::quantity::Quantity>()
+        .parse::<keelson_formats::quantity::Quantity>()
         .map_err(|error| Error::Options(format!("--container-log-max-size: {error}")))?
         .value();
     let mut mirrors = BTreeMap::new();

@@ -233,7 +233,7 @@ fn number(text: &str) -> Result<u64, Error> {
 
 /// A duration as Go writes it: `1h30m`, `1.5h`.
 fn duration(text: &str) -> Result<SignedDuration, Error> {
-    crate::durations::nanoseconds(text).map(SignedDuration::from_nanos).map_err(Error)
+    keelson_formats::durations::nanoseconds(text).map(SignedDuration::from_nanos).map_err(Error)
 }
 
 #[cfg(test)]

@@ -31,5 +31,3 @@ pub mod time;
 pub mod value;
 pub mod versions;
 pub mod virtual_ips;
-
-pub use keelson_formats::{durations, quantity};

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::quantity::Quantity;
+use keelson_formats::quantity::Quantity;
 
 type ByName<A> = BTreeMap<String, A>;
 

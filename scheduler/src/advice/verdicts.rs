@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use keelson_objects::quantity::Quantity;
+use keelson_formats::quantity::Quantity;
 use keelson_questions::scheduler::{Verdict, Verdicts};
 
 use crate::cluster::{ClusterState, NodeInfo, PodInfo};

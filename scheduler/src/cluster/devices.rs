@@ -10,7 +10,7 @@ use std::sync::Arc;
 use k8s_openapi::api::resource::v1::{AllocationResult, DeviceClass, DeviceTaintRule, ResourceClaim};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Text;
 use keelson_client::{Cached, ObjectKey, is_later};
-use keelson_objects::quantity::Quantity;
+use keelson_formats::quantity::Quantity;
 use tokio::time::Instant;
 
 use super::pools::{Pools, pool_id};

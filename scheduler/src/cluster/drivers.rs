@@ -5,7 +5,7 @@ use std::collections::{HashMap, HashSet};
 use k8s_openapi::api::storage::v1::{CSIDriver, CSINode, CSIStorageCapacity, StorageClass};
 use keelson_client::ObjectKey;
 use keelson_client::labels::selector;
-use keelson_objects::quantity::Quantity;
+use keelson_formats::quantity::Quantity;
 use keelson_objects::selector::label::Selector;
 
 use super::NodeInfo;

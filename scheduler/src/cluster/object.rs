@@ -163,7 +163,7 @@ impl Pod {
             return;
         }
         let amount =
-            |quantity: &Quantity| quantity.0.parse::<keelson_objects::quantity::Quantity>().unwrap_or_default();
+            |quantity: &Quantity| quantity.0.parse::<keelson_formats::quantity::Quantity>().unwrap_or_default();
         let count = |requests: &mut BTreeMap<String, Quantity>, name: &String, given: &Quantity| {
             if is_vain || requests.get(name).is_none_or(|asked| amount(asked) < amount(given)) {
                 requests.insert(name.clone(), given.clone());
@@ -257,8 +257,9 @@ impl Cached for Pod {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::json;
+
+    use super::*;
 
     #[test]
     fn a_resize_counts_by_how_far_it_is() {

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::ResourceRequirements;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as WireQuantity;
+use keelson_formats::quantity::Quantity;
 use keelson_objects::pod::{self, Amount};
-use keelson_objects::quantity::Quantity;
 
 use super::{Container, PodSpec};
 
@@ -138,8 +138,9 @@ impl Resources {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::json;
+
+    use super::*;
 
     fn requests(spec: serde_json::Value) -> (i64, i64) {
         let spec: PodSpec = serde_json::from_value(spec).unwrap();

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::resource::v1::{CapacityRequestPolicyRange, Device, DeviceCapacity};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Text;
-use keelson_objects::quantity::{Format, Quantity};
+use keelson_formats::quantity::{Format, Quantity};
 
 use crate::cluster::amount;
 

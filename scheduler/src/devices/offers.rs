@@ -6,7 +6,7 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::NodeSelector;
 use k8s_openapi::api::resource::v1::{Device, DeviceAttribute, DeviceTaint, DeviceTaintRule};
 use keelson_client::device_taints::selects;
-use keelson_objects::quantity::Quantity;
+use keelson_formats::quantity::Quantity;
 
 use crate::cluster::{Devices, NodeInfo, Pool, PoolState, Slice, Usage, amount};
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use keelson_objects::quantity::Quantity;
+use keelson_formats::quantity::Quantity;
 
 use super::capacity;
 use super::offers::{CounterId, Offer, Offers};

@@ -1,7 +1,8 @@
 //! Request bodies: JSON, protobuf, YAML and patches, each followed by what the server does with the decoded object.
 
-use keelson_objects::schema::{self, FieldValidation, Limits};
-use keelson_objects::{meta, patch, protobuf};
+use keelson_formats::json::Limits;
+use keelson_objects::schema::FieldValidation;
+use keelson_objects::{meta, patch, protobuf, schema};
 use serde_json::{Value, json};
 
 use crate::texts;
@@ -44,7 +45,7 @@ fn check_stored(mut object: Value) {
 }
 
 pub fn json(input: &[u8]) {
-    if let Ok(parsed) = schema::parse_json(input, &Limits::default()) {
+    if let Ok(parsed) = keelson_formats::json::parse_json(input, &Limits::default()) {
         check_stored(parsed.value);
     }
 }
@@ -66,7 +67,7 @@ pub fn protobuf_seeds() -> Vec<Vec<u8>> {
 }
 
 pub fn yaml(input: &[u8]) {
-    if let Ok(parsed) = schema::parse_yaml(input, &Limits::default()) {
+    if let Ok(parsed) = keelson_formats::yaml::parse_yaml(input, &Limits::default()) {
         check_stored(parsed.value);
     }
 }
@@ -81,7 +82,9 @@ pub fn yaml_seeds() -> Vec<Vec<u8>> {
 
 /// The input as each type of patch, on a pod.
 pub fn patches(input: &[u8]) {
-    let Ok(document) = schema::parse_json(input, &Limits::default()).map(|parsed| parsed.value) else { return };
+    let Ok(document) = keelson_formats::json::parse_json(input, &Limits::default()).map(|parsed| parsed.value) else {
+        return;
+    };
     let kind = schema::builtin().kind("", "v1", "Pod").expect("a built-in kind");
     let [mut by_operations, mut merged, mut strategic] = [pod(), pod(), pod()];
     if patch::json_patch(&mut by_operations, &document).is_err() {

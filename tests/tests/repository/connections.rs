@@ -20,7 +20,7 @@ const OTHER_WAYS: [&str; 7] = [
 const EXCEPTIONS: &[Exception] = &[
     ("apiserver/core/src/reach/agents.rs", &["Endpoint::from"], "mutual TLS to an agent"),
     (
-        "apiserver/core/src/reach/connector.rs",
+        "apiserver/core/src/outbound/connector.rs",
         &["keelson_process::dial"],
         "TLS to a name, or to the cluster's own processes",
     ),

@@ -9,11 +9,6 @@ use proc_macro2::{Delimiter, TokenStream, TokenTree};
 
 use crate::{top, tracked_files};
 
-/// These still need each other: a `Kind`'s strategy is given the `Cluster`, which lends all the others, and those take a `Kind` or
-/// the `Cluster` in turn.
-const TIED: &str = "apiserver/core/src/lib.rs: authentication, authorization, cache, certificates, cluster, metrics, reach, \
-                    registry, request, request_info";
-
 type Module = Vec<String>;
 
 #[derive(Default)]
@@ -122,5 +117,5 @@ fn no_modules_need_each_other() {
         tree.read_file(file.parent().expect("it is in src"), &Vec::new(), &file);
         found.extend(tree.cycles().into_iter().map(|group| format!("{root}: {group}")));
     }
-    assert_eq!(found, [TIED], "move what these modules share into one that needs none of them");
+    assert_eq!(found, [""; 0], "move what these modules share into one that needs none of them");
 }

@@ -2,12 +2,15 @@
 
 mod mutate;
 
+use apiserver_core::cluster::Cluster;
+use apiserver_core::pipeline::{Attributes, Operation, Plugin, conform, schema_node_of};
+use apiserver_core::registry::Kind;
+use apiserver_expressions::{Input, Run};
 use async_trait::async_trait;
 use keelson_cel::MATCH_CONDITIONS_BUDGET;
-use keelson_objects::{
-    meta,
-    status::{Cause, Reason, StatusError},
-};
+use keelson_objects::meta;
+use keelson_objects::status::{Cause, Reason, StatusError};
+use mutate::{Mutation, Mutations, mutate};
 use serde_json::Value;
 
 use super::asked::converted;
@@ -15,11 +18,6 @@ use super::forbidden;
 use super::matching::is_configuration;
 use super::policies::{Invocation, Objection, Policies};
 use super::seen::Asked;
-use crate::cluster::Cluster;
-use crate::expressions::{Input, Run};
-use crate::pipeline::{Attributes, Operation, Plugin, conform, schema_node_of};
-use crate::registry::Kind;
-use mutate::{Mutation, Mutations, mutate};
 
 const NAME: &str = "MutatingAdmissionPolicy";
 

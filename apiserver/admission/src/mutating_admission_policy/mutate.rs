@@ -1,14 +1,13 @@
 //! What an object is after one mutation of a policy.
 
+use apiserver_expressions::{Compiler, Expression, Input, Names, Run, Variables, result_of};
+use apiserver_validation::fields::Fields;
 use keelson_cel::{List, RUNTIME_BUDGET, Value};
 use keelson_objects::managed_fields::{SchemaNode, overlay};
 use keelson_objects::patch;
 use serde_json::Value as Json;
 
 use super::super::policies::Rules;
-use crate::expressions::result_of;
-use crate::expressions::{Compiler, Expression, Input, Names, Run, Variables};
-use crate::fields::Fields;
 
 pub struct Mutations {
     pub mutations: Vec<Mutation>,

@@ -1,13 +1,14 @@
 //! The PodCertificateRequests that an agent may create. Signers trust the identity in a request, so all of it must be true.
 
-use keelson_objects::{meta, status::StatusError};
+use apiserver_core::pipeline::{Attributes, Operation};
+use apiserver_core::request_info::RequestInfo;
+use apiserver_validation::fields::Fields;
+use apiserver_validation::pods::is_mirror;
+use keelson_objects::meta;
+use keelson_objects::status::StatusError;
 
 use super::existing;
-use crate::fields::Fields;
 use crate::forbidden;
-use crate::pipeline::{Attributes, Operation};
-use crate::pods::is_mirror;
-use crate::request_info::RequestInfo;
 
 /// Allows a signer that the pod does not name. The signer stands in the place of the resource.
 const SIGNER_VERB: &str = "request-podcertificate-signer";
@@ -51,7 +52,7 @@ pub(super) async fn admit(attributes: &Attributes<'_>, node: &str) -> Result<(),
             .iter()
             .any(|source| source.sub("podCertificate").sub("signerName") == signer)
     });
-    let info = RequestInfo { verb: SIGNER_VERB, resource: signer, ..RequestInfo::of(attributes.request) };
+    let info = RequestInfo { verb: SIGNER_VERB, resource: signer, ..attributes.request.info() };
     if is_mounted || attributes.cluster.evaluate(attributes.user, &info).await.is_allowed() {
         return Ok(());
     }

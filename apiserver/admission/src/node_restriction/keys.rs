@@ -1,12 +1,12 @@
 //! A node may not publish another node's WireGuard key. Peers would then have to choose between the two, and cut one of them off.
 
+use apiserver_core::pipeline::Attributes;
 use keelson_mesh::{ANNOTATION, Announcement, PublicKey};
 use keelson_objects::meta;
 use keelson_objects::status::StatusError;
 use serde_json::Value;
 
 use crate::forbidden;
-use crate::pipeline::Attributes;
 
 fn key_of(node: &Value) -> Option<PublicKey> {
     Announcement::parse(meta::annotation(node, ANNOTATION)?).map(|announcement| announcement.key)

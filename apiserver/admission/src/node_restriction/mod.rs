@@ -9,15 +9,15 @@ mod pods;
 mod storage;
 mod tokens;
 
+use apiserver_core::certificates::SigningRequest;
+use apiserver_core::pipeline::{Attributes, Operation, Plugin};
+use apiserver_core::registry::Kind;
+use apiserver_validation::fields::Fields;
 use async_trait::async_trait;
 use keelson_objects::status::{GroupResource, StatusError};
 use serde_json::Value;
 
 use super::forbidden;
-use crate::certificates::SigningRequest;
-use crate::fields::Fields;
-use crate::pipeline::{Attributes, Operation, Plugin};
-use crate::registry::Kind;
 
 const LEASES: &str = "kube-node-lease";
 const NODE_SIGNERS: [&str; 2] = ["kubernetes.io/kubelet-serving", "kubernetes.io/kube-apiserver-client-kubelet"];

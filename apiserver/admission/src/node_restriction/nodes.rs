@@ -2,9 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use apiserver_validation::fields::{Fields, same};
 use serde_json::Value;
-
-use crate::fields::{Fields, same};
 
 /// Labels in Kubernetes' own namespaces that an agent may set on its node.
 const OWN_LABELS: &[&str] = &[
@@ -69,8 +68,9 @@ fn may_label(key: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::json;
+
+    use super::*;
 
     #[test]
     fn an_agent_labels_its_node_within_limits() {

@@ -1,15 +1,15 @@
 //! What an agent may do to pods: create mirror pods, and report on, evict and delete the pods of its node.
 
-use keelson_objects::{meta, status::StatusError};
+use apiserver_core::pipeline::{Attributes, Operation};
+use apiserver_validation::fields::{Fields, same};
+use apiserver_validation::meta::unchanged;
+use apiserver_validation::pods::{MIRROR, is_mirror, references};
+use keelson_objects::meta;
+use keelson_objects::status::StatusError;
 use serde_json::Value;
 
 use super::existing;
-use crate::fields::{Fields, same};
 use crate::forbidden;
-use crate::pipeline::{Attributes, Operation};
-use crate::pods::references;
-use crate::pods::{MIRROR, is_mirror};
-use crate::validation::meta::unchanged;
 
 /// Types of volumes and of projected sources that need an API object, beyond the Secrets and ConfigMaps that they name.
 const VOLUMES: [(&str, &str); 4] = [

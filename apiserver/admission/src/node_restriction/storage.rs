@@ -2,15 +2,14 @@
 //! must make room, or how far its move has come. It also reports on its images, their snapshots, its NFS servers and its standby copies,
 //! and may hand a volume over to its standby.
 
+use apiserver_validation::fields::{Fields, same};
+use apiserver_validation::meta::unchanged;
 use keelson_objects::meta;
 use keelson_objects::storage::directories;
 use keelson_objects::storage::kept::KEEP_DELETED;
 use keelson_objects::storage::snapshots::{self, GIVEN_UP, SCHEDULED};
 use keelson_volume::{image, moves, outdated, sharing};
 use serde_json::{Value, json};
-
-use crate::fields::{Fields, same};
-use crate::validation::meta::unchanged;
 
 const REPORTS: [&str; 4] = [moves::REPORT, image::REPORT, outdated::REMEMBERED, sharing::SERVER];
 const OF_EXPANSION: [&str; 4] = ["allocatedResourceStatuses", "allocatedResources", "capacity", "conditions"];

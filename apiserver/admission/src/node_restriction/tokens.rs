@@ -1,15 +1,16 @@
 //! The tokens that an agent may request: bound to a pod of its node, and for an audience that this pod asks for.
 
-use keelson_objects::{meta, status::StatusError};
+use apiserver_core::cluster::Cluster;
+use apiserver_core::pipeline::Attributes;
+use apiserver_core::request_info::RequestInfo;
+use apiserver_validation::fields::Fields;
+use apiserver_validation::pods::references;
+use keelson_objects::meta;
+use keelson_objects::status::StatusError;
 use serde_json::Value;
 
 use super::existing;
-use crate::cluster::Cluster;
-use crate::fields::Fields;
 use crate::forbidden;
-use crate::pipeline::Attributes;
-use crate::pods::references;
-use crate::request_info::RequestInfo;
 
 /// Allows further audiences, which stand in the place of the resource (KEP-4412).
 const AUDIENCE_VERB: &str = "request-serviceaccounts-token-audience";
@@ -50,8 +51,7 @@ async fn admit_audience(attributes: &Attributes<'_>, pod: &Value) -> Result<(), 
         return Ok(());
     }
     for resource in spellings.iter().copied() {
-        let info =
-            RequestInfo { verb: AUDIENCE_VERB, resource, subresource: "", ..RequestInfo::of(attributes.request) };
+        let info = RequestInfo { verb: AUDIENCE_VERB, resource, subresource: "", ..attributes.request.info() };
         if attributes.cluster.evaluate(attributes.user, &info).await.is_allowed() {
             return Ok(());
         }

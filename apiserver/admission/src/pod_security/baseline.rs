@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use apiserver_validation::fields::Fields;
 use serde_json::Value;
 
 use super::labels::Version;
 use super::pod::{Pod, Violation, counted, named, quoted, users, violation};
-use crate::fields::Fields;
 
 const DEFAULT_CAPABILITIES: [&str; 13] = [
     "AUDIT_WRITE",

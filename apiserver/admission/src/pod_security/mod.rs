@@ -13,8 +13,14 @@ mod settings;
 #[cfg(test)]
 mod tests;
 
+use apiserver_core::audit::annotate;
+use apiserver_core::pipeline::{Attributes, Operation, Plugin};
+use apiserver_core::registry::Kind;
+use apiserver_validation::fields::Fields;
 use async_trait::async_trait;
-use keelson_objects::{field, meta, selector::label::Labels, status::StatusError};
+use keelson_objects::selector::label::Labels;
+use keelson_objects::status::StatusError;
+use keelson_objects::{field, meta};
 use serde_json::Value;
 
 use self::labels::{Level, Policy, Standard, Standards};
@@ -23,10 +29,6 @@ use self::settings::Exemptions;
 use super::configuration::Configuration;
 use super::{forbidden, is_namespace, is_pod};
 use crate::assumed;
-use crate::audit::annotate;
-use crate::fields::Fields;
-use crate::pipeline::{Attributes, Operation, Plugin};
-use crate::registry::Kind;
 
 /// Group, resource, and where its template is.
 const WORKLOADS: [(&str, &str, &[&str]); 8] = [

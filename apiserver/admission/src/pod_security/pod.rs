@@ -3,9 +3,8 @@
 use std::collections::BTreeSet;
 use std::fmt::Display;
 
+use apiserver_validation::fields::Fields;
 use serde_json::Value;
-
-use crate::fields::Fields;
 
 pub struct Violation {
     /// The same for all pods that fail a check in this way.

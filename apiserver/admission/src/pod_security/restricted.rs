@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use apiserver_validation::fields::Fields;
 use serde_json::Value;
 
 use super::baseline;
 use super::labels::Version;
 use super::pod::{Pod, Violation, named, users, violation};
-use crate::fields::Fields;
 
 const VOLUME_TYPES: [&str; 9] = [
     "configMap",

@@ -6,16 +6,15 @@ mod policy;
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use apiserver_core::cache::{Derived, Entry};
+use apiserver_core::cluster::Cluster;
+use apiserver_core::pipeline::Attributes;
+use apiserver_core::registry::Kind;
 use keelson_objects::status::StatusError;
+pub use policy::{Binding, Policy, Rules};
 use serde_json::Value;
 
-pub use policy::{Binding, Policy, Rules};
-
 use crate::assumed;
-use crate::cache::{Derived, Entry};
-use crate::cluster::Cluster;
-use crate::pipeline::Attributes;
-use crate::registry::Kind;
 
 const GROUP: &str = "admissionregistration.k8s.io";
 

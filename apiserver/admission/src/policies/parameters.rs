@@ -3,15 +3,17 @@
 use std::fmt;
 use std::sync::Arc;
 
-use keelson_objects::{meta, selector::label::Selector, status::StatusError};
+use apiserver_core::cache::{Entry, converted};
+use apiserver_core::cluster::Cluster;
+use apiserver_core::pipeline::Attributes;
+use apiserver_core::registry::Kind;
+use apiserver_validation::fields::Fields;
+use keelson_objects::meta;
+use keelson_objects::selector::label::Selector;
+use keelson_objects::status::StatusError;
 use serde_json::Value;
 
 use crate::assumed;
-use crate::cache::{Entry, converted};
-use crate::cluster::Cluster;
-use crate::fields::Fields;
-use crate::pipeline::Attributes;
-use crate::registry::Kind;
 
 /// ParamKind
 pub struct ParameterKind {

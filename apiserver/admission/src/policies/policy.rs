@@ -1,13 +1,14 @@
 //! One policy and one binding, ready to be asked.
 
-use keelson_objects::{meta, status::StatusError};
+use apiserver_core::pipeline::Attributes;
+use apiserver_expressions::{Compiler, MatchConditions, Names, Variables};
+use apiserver_validation::fields::Fields;
+use keelson_objects::meta;
+use keelson_objects::status::StatusError;
 use serde_json::Value;
 
 use super::super::matching::Matcher;
 use super::parameters::ParameterKind;
-use crate::expressions::{Compiler, MatchConditions, Names, Variables};
-use crate::fields::Fields;
-use crate::pipeline::Attributes;
 
 /// What one kind of policies has and the other has not.
 pub trait Rules: Send + Sync + 'static {

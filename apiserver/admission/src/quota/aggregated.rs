@@ -5,14 +5,14 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use keelson_objects::quantity::{Format, Quantity};
+use apiserver_core::cluster::Cluster;
+use apiserver_handlers::aggregation::{Question, Remotes};
+use apiserver_validation::amounts::Amounts;
+use apiserver_validation::fields::Fields;
+use keelson_formats::quantity::{Format, Quantity};
 use parking_lot::Mutex;
 
 use super::RESOURCE;
-use crate::aggregation::{Question, Remotes};
-use crate::amounts::Amounts;
-use crate::cluster::Cluster;
-use crate::fields::Fields;
 
 const COUNT_EVERY: Duration = Duration::from_secs(5);
 

@@ -1,14 +1,15 @@
 //! What a new or changed object costs, and whether a quota has as much left.
 
+use apiserver_core::cluster::Cluster;
+use apiserver_core::registry::Kind;
+use apiserver_validation::amounts;
+use apiserver_validation::amounts::Amounts;
+use apiserver_validation::fields::{Fields, FieldsMut};
 use jiff::Timestamp;
-use keelson_objects::quantity::Quantity;
+use keelson_formats::quantity::Quantity;
 use serde_json::Value;
 
 use super::{devices, scopes, usage};
-use crate::amounts::{self, Amounts};
-use crate::cluster::Cluster;
-use crate::fields::{Fields, FieldsMut};
-use crate::registry::Kind;
 
 /// An object that is about to be stored, and what is there of it.
 pub struct Purchase<'a> {
@@ -103,8 +104,9 @@ pub fn count(quota: &mut Value, purchase: &Purchase<'_>, is_added: bool) {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::json;
+
+    use super::*;
 
     fn quota(hard: Value, used: Value) -> Value {
         json!({"metadata": {"name": "q"}, "spec": {"hard": hard}, "status": {"hard": hard, "used": used}})

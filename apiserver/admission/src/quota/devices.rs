@@ -1,15 +1,16 @@
 //! A pod can ask for the devices of a DeviceClass by a ResourceClaim or by an extended resource (KEP-5004). A quota on either name
 //! counts both, so a claim also uses the extended resources of its classes.
 
+use apiserver_core::cluster::Cluster;
+use apiserver_core::registry::Kind;
+use apiserver_validation::amounts;
+use apiserver_validation::amounts::Amounts;
+use apiserver_validation::fields::Fields;
 use jiff::Timestamp;
-use keelson_objects::quantity::Quantity;
+use keelson_formats::quantity::Quantity;
 use serde_json::Value;
 
 use super::usage::{self, CLASS_RESOURCE, DEVICES_OF_CLASS, Measure};
-use crate::amounts::{self, Amounts};
-use crate::cluster::Cluster;
-use crate::fields::Fields;
-use crate::registry::Kind;
 
 const GROUP: &str = "resource.k8s.io";
 /// The scheduler marks the claim that it creates for a pod's extended resources.

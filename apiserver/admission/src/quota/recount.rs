@@ -4,6 +4,13 @@ use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use apiserver_core::cache::{Entry, Snapshot, encode};
+use apiserver_core::cluster::Cluster;
+use apiserver_core::registry::{Kind, Kinds};
+use apiserver_storage::{Outcome, Write};
+use apiserver_validation::amounts;
+use apiserver_validation::amounts::Amounts;
+use apiserver_validation::fields::Fields;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
 use jiff::Timestamp;
@@ -12,13 +19,8 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::sync::Notify;
 
-use super::{RESOURCE, aggregated::Counts, devices, scopes, usage};
-use crate::amounts::{self, Amounts};
-use crate::cache::{Entry, Snapshot, encode};
-use crate::cluster::Cluster;
-use crate::fields::Fields;
-use crate::registry::{Kind, Kinds};
-use crate::storage::{Outcome, Write};
+use super::aggregated::Counts;
+use super::{RESOURCE, devices, scopes, usage};
 
 /// Changes that come so close together are counted together.
 const SETTLE: Duration = Duration::from_millis(50);

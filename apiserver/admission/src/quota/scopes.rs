@@ -1,10 +1,10 @@
 //! Scopes: which of the objects a quota is about.
 
+use apiserver_validation::fields::Fields;
+use apiserver_validation::pods::qos;
 use serde_json::Value;
 
 use super::usage::Measure;
-use crate::fields::Fields;
-use crate::pods::qos;
 
 /// Whether all scopes of the quota cover the object.
 pub fn cover(quota: &Value, measure: Measure, object: &Value) -> bool {
@@ -60,8 +60,9 @@ fn looks_elsewhere(affinity: &Value) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::json;
+
+    use super::*;
 
     #[test]
     fn every_scope_has_to_hold() {

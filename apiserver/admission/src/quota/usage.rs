@@ -1,13 +1,15 @@
 //! What an object uses, by the names that quotas have for it.
 
+use apiserver_core::registry::{Kind, Verb};
+use apiserver_validation::amounts;
+use apiserver_validation::amounts::Amounts;
+use apiserver_validation::fields::Fields;
+use apiserver_validation::quantities::{is_extended, is_huge_pages, is_native};
 use jiff::{SignedDuration, Timestamp};
-use keelson_objects::{meta, pod::Amount, quantity::Format, quantity::Quantity, time};
+use keelson_formats::quantity::{Format, Quantity};
+use keelson_objects::pod::Amount;
+use keelson_objects::{meta, time};
 use serde_json::Value;
-
-use crate::amounts::{self, Amounts};
-use crate::fields::Fields;
-use crate::registry::{Kind, Verb};
-use crate::validation::quantities::{is_extended, is_huge_pages, is_native};
 
 const OF_CLASS: &str = ".storageclass.storage.k8s.io/";
 /// Every DeviceClass is an extended resource, by its name after this prefix.
@@ -201,8 +203,9 @@ fn of_devices(request: &Value, used: &mut Amounts) {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::json;
+
+    use super::*;
 
     fn shown(group: &'static str, resource: &'static str, object: Value) -> String {
         let kind = Kind::new(group, "v1", "X", resource);

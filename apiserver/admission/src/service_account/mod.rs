@@ -6,16 +6,17 @@ mod mountable;
 use std::sync::Arc;
 use std::time::Duration;
 
+use apiserver_core::cache::Entry;
+use apiserver_core::pipeline::{Attributes, Operation, Plugin};
+use apiserver_core::registry::Kind;
+use apiserver_validation::fields::{Fields, FieldsMut};
+use apiserver_validation::pods::{is_mirror, references};
 use async_trait::async_trait;
-use keelson_objects::{names, status::StatusError};
+use keelson_objects::names;
+use keelson_objects::status::StatusError;
 use serde_json::{Value, json};
 
 use super::{EPHEMERAL_CONTAINERS, assumed, forbidden, is_pod};
-use crate::cache::Entry;
-use crate::fields::{Fields, FieldsMut};
-use crate::pipeline::{Attributes, Operation, Plugin};
-use crate::pods::{is_mirror, references};
-use crate::registry::Kind;
 
 const DEFAULT: &str = "default";
 const MOUNT_PATH: &str = "/var/run/secrets/kubernetes.io/serviceaccount";

@@ -5,11 +5,11 @@
 
 use std::collections::HashSet;
 
+use apiserver_validation::fields::Fields;
+use apiserver_validation::pods::references;
+use apiserver_validation::pods::references::{Origin, Reference};
 use keelson_objects::meta;
 use serde_json::Value;
-
-use crate::fields::Fields;
-use crate::pods::references::{self, Origin, Reference};
 
 const ANNOTATION: &str = "kubernetes.io/enforce-mountable-secrets";
 

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use apiserver_core::audit::annotate;
 use serde_json::{Value, json};
 
 use super::evaluation::Finding;
-use crate::audit::annotate;
 use crate::policies::Binding;
 
 #[derive(Default)]

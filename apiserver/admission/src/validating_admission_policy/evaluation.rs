@@ -1,12 +1,12 @@
 //! What one policy finds wrong with a request.
 
+use apiserver_expressions::{Compiler, Expression, Input, Names, OutOfBudget, Run, Variables};
+use apiserver_validation::fields::Fields;
 use keelson_cel::{MATCH_CONDITIONS_BUDGET, RUNTIME_BUDGET, Type, Value};
 use keelson_objects::status::Reason;
 use serde_json::Value as Json;
 
 use super::super::policies::{Policy, Rules};
-use crate::expressions::{Compiler, Expression, Input, Names, OutOfBudget, Run, Variables};
-use crate::fields::Fields;
 
 /// Longer messages are not told.
 const MAX_MESSAGE_LENGTH: usize = 5 << 10;

@@ -5,18 +5,18 @@ mod evaluation;
 
 use std::sync::Arc;
 
+use annotations::Annotations;
+use apiserver_core::cluster::Cluster;
+use apiserver_core::pipeline::{Attributes, Operation, Plugin};
+use apiserver_core::registry::Kind;
 use async_trait::async_trait;
+use evaluation::{Finding, Validations, evaluate};
 use keelson_objects::status::{Reason, StatusError};
 
 use super::forbidden;
 use super::matching::is_configuration;
 use super::policies::{Binding, Objection, Policies, Policy};
 use super::seen::Asked;
-use crate::cluster::Cluster;
-use crate::pipeline::{Attributes, Operation, Plugin};
-use crate::registry::Kind;
-use annotations::Annotations;
-use evaluation::{Finding, Validations, evaluate};
 
 #[derive(Default)]
 pub struct ValidatingAdmissionPolicy {

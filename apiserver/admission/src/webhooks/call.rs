@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use apiserver_core::observed::{self, Call, Outcome};
+use apiserver_core::pipeline::Attributes;
+use apiserver_core::registry::Kind;
 use keelson_objects::status::StatusError;
 
 use super::hook::Hook;
 use super::review::{self, Reply};
 use crate::annotate;
-use crate::pipeline::Attributes;
-use crate::registry::Kind;
 
 const USER_AGENT: &str = "kube-apiserver-admission";
 /// From so long on, `keelson why` hears of a call.
@@ -47,7 +47,13 @@ pub async fn call(
     let response = body.and_then(|body| review::understand(&body, version, &uid, &hook.name, may_change));
     let is_rejected =
         response.as_ref().map_or(!hook.fails_open, |response| matches!(response.verdict, review::Verdict::Denied(_)));
-    crate::metrics::admission::webhook(&hook.name, attributes.operation.name(), may_change, is_rejected, began);
+    apiserver_core::metrics::admission::webhook(
+        &hook.name,
+        attributes.operation.name(),
+        may_change,
+        is_rejected,
+        began,
+    );
     observe(hook, attributes, may_change, &response, began.elapsed());
     let response = response.map_err(Failure::Unanswered)?;
     for warning in &response.warnings {

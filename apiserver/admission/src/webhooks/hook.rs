@@ -2,15 +2,13 @@
 
 use std::time::Duration;
 
+use apiserver_core::reach::Webhook;
+use apiserver_expressions::MatchConditions;
+use apiserver_validation::fields::Fields;
 use keelson_objects::status::StatusError;
-
 use serde_json::Value;
 
 use super::super::matching::Matcher;
-
-use crate::expressions::MatchConditions;
-use crate::fields::Fields;
-use crate::reach::Webhook;
 
 pub struct Hook {
     pub name: String,
@@ -62,7 +60,7 @@ impl Hook {
         let what = format!("failed calling webhook {:?}: {why}", self.name);
         if self.fails_open {
             tracing::warn!(error = %what, "an admission webhook is passed by");
-            crate::audit::annotate(&format!("failed-open.{audit_key}"), || self.name.clone());
+            apiserver_core::audit::annotate(&format!("failed-open.{audit_key}"), || self.name.clone());
             return Ok(());
         }
         Err(StatusError::internal(what))

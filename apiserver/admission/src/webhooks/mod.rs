@@ -6,9 +6,8 @@ mod review;
 
 use std::sync::Arc;
 
-use crate::cache::Derived;
-use crate::cluster::Cluster;
-
+use apiserver_core::cache::Derived;
+use apiserver_core::cluster::Cluster;
 pub use call::{Failure, call};
 pub use hook::Hook;
 pub use review::Verdict;

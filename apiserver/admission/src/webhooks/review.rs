@@ -1,14 +1,15 @@
 //! AdmissionReview: what a webhook is asked, and what its response says.
 
-use base64::{Engine, prelude::BASE64_STANDARD};
+use apiserver_core::pipeline::Attributes;
+use apiserver_core::reach::Webhook;
+use apiserver_core::registry::Kind;
+use apiserver_validation::fields::Fields;
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
 use keelson_objects::status::{Reason, Status, StatusError};
 use serde_json::{Value, json};
 
 use super::super::asked::{admission_request, converted};
-use crate::fields::Fields;
-use crate::pipeline::Attributes;
-use crate::reach::Webhook;
-use crate::registry::Kind;
 
 /// What a webhook that responded in order has said.
 #[derive(Debug, PartialEq)]

@@ -5,7 +5,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use keelson_objects::durations;
+use apiserver_validation::config_file::Error;
+use keelson_formats::durations;
 
 use super::backends::{Backends, Mode};
 use super::log::Log;
@@ -13,8 +14,7 @@ use super::losses::{Losses, Lost};
 use super::policy::Policy;
 use super::rotation::{Retention, RotatingFile};
 use super::webhook::{Batching, Webhook};
-use crate::config_file::Error;
-use crate::reach::ConfiguredWebhook;
+use crate::outbound::ConfiguredWebhook;
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 

@@ -16,17 +16,16 @@ mod webhook;
 
 use std::sync::Arc;
 
-use prometheus_client::registry::Registry;
-
+use apiserver_validation::config_file;
 use backends::Backends;
 use event::Event;
 pub use event::Origin;
 pub use flags::Flags;
 use policy::Policy;
+use prometheus_client::registry::Registry;
 pub use record::{Record, Scope, annotate};
 pub(crate) use record::{executing, identify, request_object, response_object};
 
-use crate::config_file;
 use crate::request_info::RequestInfo;
 use crate::user::User;
 

@@ -4,10 +4,10 @@
 
 use std::path::Path;
 
+use apiserver_validation::config_file;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
-use crate::config_file;
 use crate::request_info::RequestInfo;
 use crate::user::User;
 

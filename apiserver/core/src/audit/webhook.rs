@@ -8,7 +8,7 @@ use tokio::sync::Notify;
 
 use super::losses::Losses;
 use super::policy::API_VERSION;
-use crate::reach::ConfiguredWebhook;
+use crate::outbound::ConfiguredWebhook;
 
 /// What may wait for the webhook, whatever the number of events.
 const BUFFER_BYTES: usize = 64 << 20;

@@ -9,12 +9,15 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use apiserver_validation::config_file;
+use apiserver_validation::config_file::Error;
 use aws_lc_rs::hmac;
-use base64::{Engine, prelude::BASE64_STANDARD};
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
 use tokio::sync::Mutex;
 
-use super::{Failure, User, csv};
-use crate::config_file::{self, Error};
+use super::{Failure, csv};
+use crate::user::User;
 
 /// The highest bcrypt cost that is accepted. It takes about a second to verify, and each step doubles that.
 const MAX_BCRYPT_COST: u32 = 14;

@@ -2,8 +2,13 @@
 
 use std::sync::Arc;
 
-use super::{Authenticator, Failure, User, bootstrap, x509::ClientCertificate};
-use crate::{cache::Cache, cluster::Shared, registry::Registry, storage::Store};
+use apiserver_storage::Store;
+
+use super::x509::ClientCertificate;
+use super::{Authenticator, Failure, bootstrap};
+use crate::cache::Cache;
+use crate::registry::Registry;
+use crate::user::User;
 
 const INVALID_TOKEN: &str = "invalid bearer token";
 
@@ -27,13 +32,6 @@ pub struct Sources<'a> {
     pub store: &'a Store,
     /// The token audiences that this API server accepts.
     pub audiences: &'a [String],
-}
-
-impl<'a> Sources<'a> {
-    pub fn of(shared: &'a Shared) -> Sources<'a> {
-        let Shared { registry, cache, store, settings, .. } = shared;
-        Sources { registry, cache, store, audiences: &settings.api_audiences }
-    }
 }
 
 impl Authenticator {

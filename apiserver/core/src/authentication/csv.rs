@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use super::{User, authenticated};
+use super::authenticated;
+use crate::user::User;
 
 /// One line of a token or password file: its number, the secret, and the user.
 pub(super) struct Record {

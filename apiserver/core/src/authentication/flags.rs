@@ -3,13 +3,14 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use apiserver_validation::config_file;
+use apiserver_validation::config_file::Error;
 use clap::ArgAction;
 
 use super::basic::Passwords;
 use super::oidc::{self, Algorithm, Anonymous, Oidc};
 use super::webhook::TokenWebhook;
-use crate::config_file::{self, Error};
-use crate::reach::ConfiguredWebhook;
+use crate::outbound::ConfiguredWebhook;
 
 #[derive(Debug, Clone, clap::Args)]
 #[group(id = "authentication")]
@@ -28,7 +29,7 @@ pub struct Flags {
     authentication_token_webhook_config_file: Option<PathBuf>,
 
     /// How long the webhook's responses are cached
-    #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = keelson_objects::durations::parse)]
+    #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = keelson_formats::durations::parse)]
     authentication_token_webhook_cache_ttl: Duration,
 
     /// Version of the TokenReview that the webhook is sent

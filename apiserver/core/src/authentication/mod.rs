@@ -5,7 +5,7 @@
 //! service account tokens that are valid need no I/O.
 
 mod basic;
-mod bootstrap;
+pub mod bootstrap;
 mod chain;
 mod csv;
 mod failure;
@@ -20,16 +20,18 @@ mod token_file;
 mod webhook;
 pub mod x509;
 
-use std::{collections::HashMap, path::PathBuf, sync::Arc};
+use std::collections::HashMap;
+use std::path::PathBuf;
+use std::sync::Arc;
 
+use apiserver_storage::Store;
 pub use chain::{Presented, Sources};
 pub use failure::Failure;
 pub use issuer::Issuer;
 pub use legacy::LegacyClaims;
 pub use service_account::Verifier;
 
-pub use crate::user::User;
-use crate::{cache::Cache, cluster::Cluster, registry::Registry, storage::Store};
+use crate::user::User;
 
 /// A key or token file that cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -40,15 +42,6 @@ pub enum Error {
     Key(PathBuf, String),
     #[error("{path} line {line}: expected token,user,uid[,\"group1,group2\"]")]
     TokenFile { path: PathBuf, line: usize },
-}
-
-/// A request's client certificate and bearer token.
-#[derive(Debug, Default, Clone, Copy)]
-pub struct Credentials<'a> {
-    /// The user of the verified client certificate, which is determined once for each connection.
-    pub certificate: Option<&'a Arc<User>>,
-    /// The token behind `Authorization: Bearer `.
-    pub bearer: Option<&'a str>,
 }
 
 /// Determines the user of a request, by trying all configured authentication methods.
@@ -85,48 +78,19 @@ impl Authenticator {
         Authenticator { config, ..self }
     }
 
-    /// Runs authentication's background loops for ever: certificate revocations, bootstrap tokens, and OIDC keys and
-    /// configuration.
-    pub async fn keep(&self, cluster: &Cluster) {
+    /// Follows certificate revocations, and the OIDC keys and configuration, for ever.
+    pub async fn keep(&self, store: &Store, service_account_issuer: &str) {
         let oidc = async {
             if let Some(oidc) = &self.config.oidc {
-                keelson_process::supervised!("oidc", oidc.keep(&cluster.settings().service_account_issuer)).await;
+                keelson_process::supervised!("oidc", oidc.keep(service_account_issuer)).await;
             }
         };
-        let bootstrap_tokens = keelson_process::supervised!(
-            "bootstrap-tokens",
-            bootstrap::keep(cluster, self.config.has_bootstrap_tokens)
-        );
-        let revocations = keelson_process::supervised!("revocations", self.revocations.keep(cluster.store()));
-        tokio::join!(revocations, bootstrap_tokens, oidc);
+        let revocations = keelson_process::supervised!("revocations", self.revocations.keep(store));
+        tokio::join!(revocations, oidc);
     }
 
-    /// Returns the user of the certificate, or else of the token, or the anonymous user if there is neither. Returns
-    /// `None` if the token is invalid or anonymous access is disabled.
-    pub async fn authenticate(
-        &self,
-        credentials: Credentials<'_>,
-        registry: &Registry,
-        cache: &Cache,
-        store: &Store,
-    ) -> Option<Arc<User>> {
-        if let Some(user) = credentials.certificate {
-            return Some(user.clone());
-        }
-        let presented = Presented { bearer: credentials.bearer, ..Presented::default() };
-        self.user_of(presented, Sources { registry, cache, store, audiences: &[] }).await.ok()
-    }
-
-    /// Returns a token's user and the `audiences` for which it is valid, or `None` if it is valid for none of them.
-    /// `own` lists this API server's audiences.
-    pub async fn review(
-        &self,
-        token: &str,
-        audiences: &[String],
-        own: &[String],
-        (registry, cache, store): (&Registry, &Cache, &Store),
-    ) -> Option<(Arc<User>, Vec<String>)> {
-        self.review_token(token, audiences, Sources { registry, cache, store, audiences: own }).await.ok()
+    pub fn accepts_bootstrap_tokens(&self) -> bool {
+        self.config.has_bootstrap_tokens
     }
 
     pub fn service_accounts(&self) -> Option<&Verifier> {

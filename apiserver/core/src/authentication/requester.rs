@@ -4,7 +4,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::User;
+use crate::user::User;
 
 /// The token's claim, beside upstream's `kubernetes.io`.
 pub const CLAIM: &str = "keelson.dev";

@@ -7,13 +7,16 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use apiserver_storage::Store;
 use arc_swap::ArcSwapOption;
 use keelson_process::identity::revocation::{Entry, STORE_KEY};
 use keelson_wire::etcdserverpb::RangeRequest;
 use tokio::sync::{Mutex, watch};
 
-use super::{Failure, User, requester::Requester, x509::ClientCertificate};
-use crate::storage::{self, Store};
+use super::Failure;
+use super::requester::Requester;
+use super::x509::ClientCertificate;
+use crate::user::User;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A new connection with a revoked certificate stays open for this long, so that its client gets an error that it can show.
@@ -87,7 +90,7 @@ impl Revocations {
 
     /// Reads the list from the store if it has changed, and notifies the open connections.
     #[keelson_process::boxed]
-    async fn reload(&self, store: &Store) -> Result<(), storage::Error> {
+    async fn reload(&self, store: &Store) -> Result<(), apiserver_storage::Error> {
         let _reading = self.reading.lock().await;
         let request = RangeRequest { key: STORE_KEY.into(), ..RangeRequest::default() };
         let found = store.range(RangeRequest { keys_only: true, ..request.clone() }).await?.kvs.pop();

@@ -9,27 +9,27 @@ mod bound;
 pub(super) mod key_files;
 pub(super) mod public_keys;
 
-use std::{
-    collections::{BTreeMap, HashMap},
-    path::PathBuf,
-    sync::Arc,
-    time::{SystemTime, UNIX_EPOCH},
-};
+use std::collections::{BTreeMap, HashMap};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{SystemTime, UNIX_EPOCH};
 
-use jsonwebtoken::{Algorithm, Validation, jwk::Jwk};
+use apiserver_storage::Store;
+use bound::{BoundObject, LEEWAY, Requirement};
+use jsonwebtoken::jwk::Jwk;
+use jsonwebtoken::{Algorithm, Validation};
+use key_files::KeyFiles;
 use parking_lot::RwLock;
+use public_keys::Key;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{
-    Error, User,
-    legacy::{self, LegacyClaims},
-    requester::Requester,
-};
-use crate::{cache::Cache, registry::Registry, storage::Store};
-use bound::{BoundObject, LEEWAY, Requirement};
-use key_files::KeyFiles;
-use public_keys::Key;
+use super::legacy::LegacyClaims;
+use super::requester::Requester;
+use super::{Error, legacy};
+use crate::cache::Cache;
+use crate::registry::Registry;
+use crate::user::User;
 
 /// How many verified tokens are cached. The cache is cleared when it is full.
 const TOKEN_CACHE_CAPACITY: usize = 4096;

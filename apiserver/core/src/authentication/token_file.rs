@@ -1,9 +1,14 @@
 //! `--token-auth-file`: lines of `token,user,uid,"group1,group2"`.
 
-use std::{collections::HashMap, io, path::Path, sync::Arc};
+use std::collections::HashMap;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
 
-use super::{Error, User, csv};
-use crate::config_file;
+use apiserver_validation::config_file;
+
+use super::{Error, csv};
+use crate::user::User;
 
 /// Reads the token file into a map from token to user.
 pub(super) fn read(path: &Path) -> Result<HashMap<String, Arc<User>>, Error> {

@@ -4,12 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use apiserver_validation::fields::Fields;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use tokio::sync::{OnceCell, Semaphore};
 
-use super::{Failure, User, authenticated};
-use crate::{expiring::Expiring, fields::Fields, reach::ConfiguredWebhook};
+use super::{Failure, authenticated};
+use crate::expiring::Expiring;
+use crate::outbound::ConfiguredWebhook;
+use crate::user::User;
 
 /// How long a call to the webhook may take.
 const TIMEOUT: Duration = Duration::from_secs(10);

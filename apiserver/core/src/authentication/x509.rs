@@ -6,7 +6,8 @@ use keelson_process::identity::{Identity, revocation};
 use sha2::{Digest, Sha256};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-use super::{CREDENTIAL_ID, User, authenticated};
+use super::{CREDENTIAL_ID, authenticated};
+use crate::user::User;
 
 /// The attribute of a subject that holds the user's uid.
 const UID_OID: &str = "1.3.6.1.4.1.57683.2";

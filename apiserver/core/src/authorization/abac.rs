@@ -5,13 +5,15 @@
 
 use std::path::Path;
 
+use apiserver_validation::config_file;
+use apiserver_validation::config_file::Error;
+use apiserver_validation::fields::{Fields, FieldsMut};
 use serde::Deserialize;
 use serde_json::Value;
 
 use super::rule::path_covers;
-use super::{Attributes, Authorizer, Decision, Rights, Rule};
-use crate::config_file::{self, Error};
-use crate::fields::{Fields, FieldsMut};
+use super::{Authorizer, Decision, Rights, Rule};
+use crate::request_info::Attributes;
 use crate::user::User;
 
 const VERSION: &str = "abac.authorization.kubernetes.io/v1beta1";

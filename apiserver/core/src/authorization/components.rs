@@ -3,7 +3,8 @@
 
 use std::collections::HashMap;
 
-use super::{Attributes, Authorizer, Decision, Rights, Rule, policy};
+use super::{Authorizer, Decision, Rights, Rule, policy};
+use crate::request_info::Attributes;
 use crate::user::User;
 
 /// Authorizes the scheduler and the controller manager by their built-in rules, which it holds by user name.

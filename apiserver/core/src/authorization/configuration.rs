@@ -4,15 +4,17 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use apiserver_validation::config_file;
+use apiserver_validation::config_file::Error;
 use arc_swap::ArcSwap;
-use keelson_objects::{durations, names};
+use keelson_formats::durations;
+use keelson_objects::names;
 use serde::Deserialize;
 
 use super::Verdict;
 use super::abac::Abac;
 use super::webhook::{self, MatchConditions, Version, Webhook};
-use crate::config_file::{self, Error};
-use crate::reach::ConfiguredWebhook;
+use crate::outbound::ConfiguredWebhook;
 
 /// The `apiVersion`s that the file may have.
 const VERSIONS: [&str; 3] =

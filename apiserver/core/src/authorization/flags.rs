@@ -4,14 +4,14 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use keelson_objects::durations;
+use apiserver_validation::config_file::Error;
+use keelson_formats::durations;
 
 use super::Verdict;
 use super::abac::Abac;
 use super::configuration::{self, Mode, Source, Type};
 use super::webhook::{self, MatchConditions, Version, Webhook};
-use crate::config_file::Error;
-use crate::reach::ConfiguredWebhook;
+use crate::outbound::ConfiguredWebhook;
 
 #[derive(Debug, Clone, clap::Args)]
 #[group(id = "authorization")]

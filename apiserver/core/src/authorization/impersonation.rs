@@ -3,12 +3,13 @@
 //! The verb `impersonate` on a user gives all of that user's rights. Constrained impersonation (KEP-5284) takes two rights
 //! instead: `impersonate:MODE` on the identity, and `impersonate-on:MODE:VERB` on what is requested.
 
-use keelson_objects::{field, names, status::StatusError};
+use apiserver_validation::{Errors, Path};
+use keelson_objects::status::StatusError;
+use keelson_objects::{field, names};
 
 use super::{Authorizer, evaluate, forbidden};
 use crate::request_info::RequestInfo;
 use crate::user::User;
-use crate::validation::{self, Errors, Path};
 
 const AUTHENTICATION_GROUP: &str = "authentication.k8s.io";
 /// The key of a user's `extra` that names the node of a service account token's pod.
@@ -220,7 +221,7 @@ fn never_constrained(wanted: &User) -> Option<(&'static str, &'static str, Strin
     }
     let why = wanted.extra.iter().find_map(|(key, values)| {
         let mut errors = Errors::new();
-        validation::names::domain_prefixed_path(key, &Path::root("extra.key"), &mut errors);
+        apiserver_validation::names::domain_prefixed_path(key, &Path::root("extra.key"), &mut errors);
         if key.is_empty() {
             Some(not_allowed("the empty string key in extra"))
         } else if !errors.is_empty() {

@@ -21,30 +21,15 @@ mod webhook;
 use std::sync::Arc;
 
 use keelson_objects::status::{GroupResource, StatusError};
-
 pub use modes::Modes;
 pub use outcome::{Outcome, Verdict, aggregate};
 pub use rule::{Rule, quoted};
 
-use crate::{request_info::RequestInfo, user::User};
+use crate::request_info::{Attributes, RequestInfo};
+use crate::user::User;
 
 /// The API group of roles and bindings.
 pub const GROUP: &str = "rbac.authorization.k8s.io";
-
-/// The user, verb and target of a request that is to be authorized.
-#[derive(Debug, Clone, Copy)]
-pub struct Attributes<'a> {
-    pub user: &'a User,
-    /// A verb of the API, or an HTTP method in lower case for a path that is no resource.
-    pub verb: &'a str,
-    pub group: &'a str,
-    pub resource: &'a str,
-    pub subresource: &'a str,
-    pub namespace: &'a str,
-    pub name: &'a str,
-    /// The path of a non-resource request. If it is set, the resource fields are empty.
-    pub path: &'a str,
-}
 
 /// Whether an authorizer allows a request.
 #[derive(Debug, Clone, PartialEq, Eq)]

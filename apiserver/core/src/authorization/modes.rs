@@ -12,13 +12,11 @@ use super::configuration::{self, Mode};
 use super::flags::Config;
 use super::node::NodeAuthorizer;
 use super::rbac::Rbac;
-use super::{Attributes, Authorizer, Decision, Outcome, Rights, Rule, Verdict};
-use crate::{
-    cache::Cache,
-    registry::Registry,
-    request_info::{PREFIX, RequestInfo},
-    user::User,
-};
+use super::{Authorizer, Decision, Outcome, Rights, Rule, Verdict};
+use crate::cache::Cache;
+use crate::registry::Registry;
+use crate::request_info::{Attributes, PREFIX, RequestInfo};
+use crate::user::User;
 
 /// These paths are open in every mode, because a load balancer has no identity (upstream's
 /// `--authorization-always-allow-paths`).

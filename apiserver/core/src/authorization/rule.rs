@@ -2,11 +2,11 @@
 
 use std::fmt;
 
+use apiserver_validation::fields::Fields;
 use serde::Serialize;
 use serde_json::Value;
 
-use super::Attributes;
-use crate::fields::Fields;
+use crate::request_info::Attributes;
 
 /// An RBAC PolicyRule: the verbs that are allowed on some resources or non-resource URLs.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]

@@ -1,11 +1,11 @@
 //! From an object to the bytes in the store, without a copy of it.
 
+use apiserver_validation::fields::Fields;
 use bytes::Bytes;
 use keelson_objects::meta::TRACEPARENT;
-use serde::{Serialize, Serializer, ser::SerializeMap};
+use serde::ser::SerializeMap;
+use serde::{Serialize, Serializer};
 use serde_json::Value;
-
-use crate::fields::Fields;
 
 /// An object as it is stored: JSON without resourceVersion.
 pub fn encode(object: &Value) -> Bytes {

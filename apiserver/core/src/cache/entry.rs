@@ -5,11 +5,13 @@ use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 
 use bytes::{BufMut, Bytes, BytesMut};
-use keelson_objects::{selector::label::Labels, status::StatusError};
+use keelson_objects::selector::label::Labels;
+use keelson_objects::status::StatusError;
 use serde_json::Value;
 
-use super::{json::Json, texts::Texts};
-use crate::registry::Kind;
+use super::json::Json;
+use super::texts::Texts;
+use crate::registry::{CachedObject, Kind};
 
 /// Immutable; shared by the cache, lists, watchers and writers.
 #[derive(Debug)]
@@ -147,5 +149,23 @@ impl PartialOrd for Slot {
 impl Ord for Slot {
     fn cmp(&self, other: &Slot) -> std::cmp::Ordering {
         self.0.key.cmp(&other.0.key)
+    }
+}
+
+impl CachedObject for Entry {
+    fn namespace(&self) -> &str {
+        Entry::namespace(self)
+    }
+
+    fn name(&self) -> &str {
+        Entry::name(self)
+    }
+
+    fn to_json(&self) -> Bytes {
+        Entry::to_json(self)
+    }
+
+    fn value(&self) -> Result<Value, StatusError> {
+        Entry::value(self)
     }
 }

@@ -3,25 +3,26 @@
 //! A lost connection is taken up again behind the last revision that was applied. When the store has compacted past
 //! that point, the cache is listed anew and watchers are told that their position is too old.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
+use std::time::Duration;
 
+use apiserver_storage::{Connection, Error, Store};
 use bytes::Bytes;
 use keelson_process::Backoff;
 use keelson_process::health::HealthCheck;
-use keelson_wire::{
-    KNOWS_OWN_CHANGES,
-    etcdserverpb::{
-        WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse, watch_client::WatchClient,
-        watch_request::RequestUnion,
-    },
-    mvccpb::event::EventType,
-};
+use keelson_wire::KNOWS_OWN_CHANGES;
+use keelson_wire::etcdserverpb::watch_client::WatchClient;
+use keelson_wire::etcdserverpb::watch_request::RequestUnion;
+use keelson_wire::etcdserverpb::{WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse};
+use keelson_wire::mvccpb::event::EventType;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Request, Streaming, metadata::MetadataValue, transport::Channel};
+use tonic::metadata::MetadataValue;
+use tonic::transport::Channel;
+use tonic::{Request, Streaming};
 
-use super::{Cache, Snapshot, changes::Changes, undecryptable};
-use crate::storage::{Connection, Error, Store};
+use super::changes::Changes;
+use super::{Cache, Snapshot, undecryptable};
 
 /// The key prefix of all API objects in the store.
 const ROOT: &str = "/registry/";

@@ -11,7 +11,8 @@ use keelson_objects::meta;
 use parking_lot::Mutex;
 use serde_json::Value;
 
-use super::{Cache, Entry, decode, texts::Texts};
+use super::texts::Texts;
+use super::{Cache, Entry, decode};
 use crate::registry::Kind;
 
 /// Of each kind. Only a feed that has fallen behind, or has listed anew, leaves so many.
@@ -106,11 +107,11 @@ impl Drop for Handover {
 
 #[cfg(test)]
 mod tests {
+    use apiserver_validation::fields::Fields;
     use serde_json::json;
 
     use super::*;
     use crate::cache::converted::written;
-    use crate::fields::Fields;
 
     #[tokio::test]
     async fn only_the_bytes_that_were_written_get_their_entry_and_only_once() {

@@ -12,16 +12,17 @@
 //! which the second of them would have begun. So whoever has made a change that was alone wakes the workers alone, and the
 //! first of them that is through with its watchers wakes the others.
 
-use std::{rc::Rc, sync::Arc, time::Duration};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
 
+use apiserver_storage::{Lane, PerThread};
 use parking_lot::Mutex;
-use tokio::{sync::watch, task::AbortHandle};
+use tokio::sync::watch;
+use tokio::task::AbortHandle;
 
 use super::listeners::{Listener, Listeners, Listening};
-use crate::{
-    storage::{Lane, PerThread},
-    yielding,
-};
+use crate::yielding;
 
 /// Watchers that are written to before others have their turn.
 const GROUP: usize = 8;

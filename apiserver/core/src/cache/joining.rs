@@ -4,13 +4,17 @@
 //! on, reads what is stored, and then takes what it kept from behind that. A kind that goes is told so: its watches end
 //! when they have sent everything, and it follows the store for as long as some request still reads it.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
+use std::time::Duration;
 
-use super::{Cache, Snapshot, changes::Changes, json::Json, kind_cache::KindCache, kinds::Kinds};
-use crate::{
-    registry::Kind,
-    storage::{Error, Store},
-};
+use apiserver_storage::{Error, Store};
+
+use super::changes::Changes;
+use super::json::Json;
+use super::kind_cache::KindCache;
+use super::kinds::Kinds;
+use super::{Cache, Snapshot};
+use crate::registry::Kind;
 
 const PAUSE: Duration = Duration::from_millis(50);
 

@@ -1,17 +1,18 @@
 //! Lists: which snapshot is read, which entries are in the page, and what the page says about itself.
 
-use std::sync::{Arc, atomic::Ordering};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
+use apiserver_storage::{Error, Store};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use keelson_objects::status::StatusError;
 use keelson_wire::mvccpb::KeyValue;
 
-use super::{Cache, Entry, Selection, Snapshot, converted, kind_cache::KindCache, token, token::Token};
-use crate::{
-    query::Options,
-    registry::Kind,
-    storage::{Error, Store},
-};
+use super::kind_cache::KindCache;
+use super::token::Token;
+use super::{Cache, Entry, Selection, Snapshot, converted, token};
+use crate::query::Options;
+use crate::registry::Kind;
 
 /// A page of a list. The entries are shared with the cache.
 pub struct Listing {

@@ -48,17 +48,12 @@ mod translated;
 mod undecryptable;
 mod watch;
 
-use std::{
-    sync::{Arc, atomic::AtomicI64},
-    time::Duration,
-};
+use std::sync::Arc;
+use std::sync::atomic::AtomicI64;
+use std::time::Duration;
 
+use apiserver_storage::Store;
 use arc_swap::ArcSwap;
-use keelson_objects::status::StatusError;
-use keelson_process::health::HealthCheck;
-use parking_lot::Mutex;
-use tokio::sync::{Semaphore, watch as channel};
-
 pub(crate) use canonical::as_served;
 pub use decode::{decode, with_version};
 pub use derived::Derived;
@@ -66,23 +61,25 @@ pub use encode::encode;
 pub use entry::Entry;
 pub use event::{Change, Event, frame};
 pub(crate) use handover::Handover;
+use keelson_objects::status::StatusError;
+use keelson_process::health::HealthCheck;
+use keelson_process::metrics::Metrics;
+use kind_cache::KindCache;
+use kinds::Kinds;
 pub use listeners::{Listener, Listening};
 pub use listing::Listing;
 pub use memory::{Memory, Usage};
+use own_write::OwnWrites;
+use parking_lot::Mutex;
+use prometheus_client::metrics::gauge::Gauge;
+use read_index::ReadIndex;
 pub use selection::Selection;
 pub use snapshot::Snapshot;
+use tokio::sync::{Semaphore, watch as channel};
 pub use trace::without_trace;
 pub use watch::{Step, Timer, WatchItem, WatchStream};
 
-use crate::{
-    metrics::Metrics,
-    registry::{Kind, Registry},
-    storage::Store,
-};
-use kind_cache::KindCache;
-use kinds::Kinds;
-use own_write::OwnWrites;
-use read_index::ReadIndex;
+use crate::registry::{Kind, Registry};
 
 /// Watches that are open at once.
 const WATCHES: usize = 50_000;
@@ -104,7 +101,8 @@ pub struct Cache {
     tap: tap::Tap,
     /// Slots for watches.
     watches: Arc<Semaphore>,
-    metrics: Metrics,
+    open_watches: Gauge,
+    revision_gauge: Gauge,
 }
 
 #[derive(Default)]
@@ -121,7 +119,7 @@ impl Cache {
     pub fn start(
         registry: &Registry,
         store: &Store,
-        metrics: Metrics,
+        metrics: &Metrics,
         memory: Arc<Memory>,
         store_check: HealthCheck,
         ready: impl FnOnce() + Send + 'static,
@@ -154,7 +152,7 @@ impl Cache {
         &self.memory
     }
 
-    fn new(registry: &Registry, store: &Store, metrics: Metrics, memory: Arc<Memory>) -> Arc<Cache> {
+    fn new(registry: &Registry, store: &Store, metrics: &Metrics, memory: Arc<Memory>) -> Arc<Cache> {
         let cached = |kind: &Arc<Kind>| Arc::new(KindCache::new(kind.clone(), memory.clone()));
         let all = Kinds::new(registry.present().iter().map(cached).collect());
         let (revision, _) = channel::channel(0);
@@ -170,7 +168,8 @@ impl Cache {
             read_index,
             tap: tap::Tap::default(),
             watches,
-            metrics,
+            open_watches: metrics.register("watches", "Number of open watches", Gauge::default()),
+            revision_gauge: metrics.register("cache_revision", "Revision of the watch cache", Gauge::default()),
         })
     }
 
@@ -204,7 +203,7 @@ impl Cache {
     }
 
     fn advance(&self, revision: i64) {
-        self.metrics.cache_revision.set(revision);
+        self.revision_gauge.set(revision);
         self.revision.send_replace(revision);
     }
 
@@ -228,7 +227,7 @@ impl Cache {
     }
 }
 
-impl crate::storage::compaction::History for Cache {
+impl apiserver_storage::compaction::History for Cache {
     fn revision(&self) -> i64 {
         Cache::revision(self)
     }

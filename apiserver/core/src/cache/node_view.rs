@@ -6,12 +6,13 @@
 
 use std::sync::Arc;
 
-use keelson_objects::{selector::field, status::StatusError};
+use apiserver_validation::fields::Fields;
+use keelson_objects::selector::field;
+use keelson_objects::status::StatusError;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::{Change, Entry, Event, WatchItem, decode};
-use crate::fields::Fields;
 use crate::registry::Kind;
 use crate::user::User;
 

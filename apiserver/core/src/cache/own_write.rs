@@ -9,7 +9,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use bytes::Bytes;
 use keelson_objects::status::StatusError;
 
-use super::{Cache, changes::Changes};
+use super::Cache;
+use super::changes::Changes;
 use crate::registry::Kind;
 
 /// How many writes of this process are under way.
@@ -69,14 +70,14 @@ impl Drop for OwnWrite<'_> {
 mod tests {
     use std::task::{Context, Waker};
 
+    use apiserver_storage::{Endpoints, Store, StoreTls};
     use keelson_wire::etcdserverpb::WatchResponse;
-    use keelson_wire::mvccpb::{Event, KeyValue, event::EventType};
+    use keelson_wire::mvccpb::event::EventType;
+    use keelson_wire::mvccpb::{Event, KeyValue};
 
     use super::*;
     use crate::cache::feed;
-    use crate::metrics::Metrics;
     use crate::registry::Registry;
-    use crate::storage::{Endpoints, Store, StoreTls};
 
     fn stored(name: &str) -> Bytes {
         format!(r#"{{"apiVersion":"v1","kind":"ConfigMap","metadata":{{"name":"{name}"}}}}"#).into()
@@ -106,7 +107,7 @@ mod tests {
         let cache = Cache::new(
             &registry,
             &Store::start(nowhere, |_| ()),
-            Metrics::new(&keelson_process::metrics::Metrics::new("apiserver")),
+            &keelson_process::metrics::Metrics::new("apiserver"),
             crate::cache::Memory::new(std::env::temp_dir(), None),
         );
         let events = || {

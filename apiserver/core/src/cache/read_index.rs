@@ -5,9 +5,8 @@
 
 use std::time::Duration;
 
+use apiserver_storage::{Error, Lane, PerThread, Store};
 use tokio::sync::{mpsc, oneshot, watch};
-
-use crate::storage::{Error, Lane, PerThread, Store};
 
 /// Readers that wait to be taken along.
 const WAITING: usize = 4096;

@@ -6,13 +6,14 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use keelson_wire::etcdserverpb::{WatchProgressRequest, WatchRequest, WatchResponse, watch_request::RequestUnion};
+use apiserver_storage::{Error, Store};
+use keelson_wire::etcdserverpb::watch_request::RequestUnion;
+use keelson_wire::etcdserverpb::{WatchProgressRequest, WatchRequest, WatchResponse};
 use keelson_wire::mvccpb::Event;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::{Cache, feed};
-use crate::storage::{Error, Store};
 
 /// The reader holds one batch while the next one fills, so twice this may be in memory.
 const QUEUE_BYTES: usize = 8 << 20;

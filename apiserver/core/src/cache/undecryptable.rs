@@ -4,13 +4,15 @@
 //! Such an object is never taken for absent. A read that would include it fails, as upstream's does. The server's own decisions go
 //! on with its last known state, as upstream's informers do. When it can be decrypted again, the cache is listed anew.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
+use std::time::Duration;
 
+use apiserver_storage::{Error, Store};
 use keelson_objects::status::StatusError;
 
-use super::{Cache, Entry, Selection, Snapshot, decode, kind_cache::KindCache};
+use super::kind_cache::KindCache;
+use super::{Cache, Entry, Selection, Snapshot, decode};
 use crate::registry::Kind;
-use crate::storage::{self, Error, Store};
 
 /// Built-in resources that the server can start without. Without a webhook configuration, say, it would admit what it must not.
 const DISPENSABLE: [&str; 3] = ["secrets", "configmaps", "events"];
@@ -29,7 +31,7 @@ pub(super) struct Undecryptable {
 impl Snapshot {
     /// Notes the object if its value could not be decrypted, and returns whether that is so. `key` is the key below the kind's prefix.
     fn note_undecryptable(&mut self, kind: &Kind, key: &str, stored: &[u8], revision: i64) -> bool {
-        let Some(reason) = storage::undecryptable(stored) else { return false };
+        let Some(reason) = apiserver_storage::undecryptable(stored) else { return false };
         tracing::error!(key, prefix = %kind.storage_prefix, reason, "a stored object cannot be decrypted");
         self.undecryptable.insert(key.into(), Undecryptable { revision, reason: reason.into(), is_damaged: false });
         true
@@ -88,7 +90,7 @@ fn first_error(kind: &Kind, found: Option<(&String, &Undecryptable)>) -> Result<
     let Some((key, Undecryptable { reason, is_damaged, .. })) = found else { return Ok(()) };
     let key = format!("{}{key}", kind.storage_prefix);
     if !is_damaged {
-        return Err(storage::decryption_error(&key, reason));
+        return Err(apiserver_storage::decryption_error(&key, reason));
     }
     let message =
         format!("stored object {key:?} cannot be read: {reason}; delete that key from the store, or restore a backup");

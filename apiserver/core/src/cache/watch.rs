@@ -6,25 +6,26 @@
 //! [`WatchStream::step`] is all of it but the waiting, of which there are two ways: a task that is woken
 //! ([`WatchStream::next`]), and a listener ([`WatchStream::listen`]).
 
-use std::{collections::VecDeque, pin::Pin, rc::Rc, sync::Arc, time::Duration};
+use std::collections::VecDeque;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
 
+use apiserver_storage::Store;
 use bytes::Bytes;
 use keelson_objects::status::StatusError;
 use prometheus_client::metrics::gauge::Gauge;
-use tokio::{
-    sync::{OwnedSemaphorePermit, watch as channel},
-    time::{Instant, Sleep, sleep_until},
-};
+use tokio::sync::{OwnedSemaphorePermit, watch as channel};
+use tokio::time::{Instant, Sleep, sleep_until};
 
-use super::{
-    Cache, Change, Entry, Event, Selection, Snapshot, converted,
-    event::{chunk, frame},
-    kind_cache::KindCache,
-    listeners::{Listener, Listening},
-    node_view,
-    ring::TooOld,
-};
-use crate::{query::Options, registry::Kind, storage::Store};
+use super::event::{chunk, frame};
+use super::kind_cache::KindCache;
+use super::listeners::{Listener, Listening};
+use super::ring::TooOld;
+use super::{Cache, Change, Entry, Event, Selection, Snapshot, converted, node_view};
+use crate::query::Options;
+use crate::registry::Kind;
 
 /// The most watch events in one batch.
 const MAX_BATCH_ITEMS: usize = 256;
@@ -251,7 +252,7 @@ impl Cache {
         let permit = self.watches.clone().try_acquire_owned();
         let permit =
             permit.map_err(|_| StatusError::too_many_requests("too many watches, please try again later", 5))?;
-        let open = self.metrics.watches.clone();
+        let open = self.open_watches.clone();
         open.inc();
         Ok(Slot { _permit: permit, open })
     }

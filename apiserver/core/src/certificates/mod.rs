@@ -5,12 +5,15 @@ pub mod bundle;
 mod request;
 pub mod signers;
 
+use apiserver_validation::fields::Fields;
 pub use authority::Authority;
 pub use request::{SigningRequest, expiry};
 use serde_json::Value;
 
-pub use crate::conditions::condition;
-use crate::{cluster::Cluster, fields::Fields, registry::Kind, request_info::RequestInfo, user::User};
+use crate::cluster::Cluster;
+use crate::registry::Kind;
+use crate::request_info::RequestInfo;
+use crate::user::User;
 
 pub const GROUP: &str = "certificates.k8s.io";
 pub const RESOURCE: &str = "certificatesigningrequests";

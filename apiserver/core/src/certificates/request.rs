@@ -1,13 +1,13 @@
 //! What `spec.request` (PKCS #10) and `status.certificate` hold. Both are PEM in base64.
 
-use base64::{Engine, engine::general_purpose::STANDARD};
+use apiserver_validation::fields::Fields;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 use x509_parser::cri_attributes::ParsedCriAttribute;
 use x509_parser::prelude::{
     AttributeTypeAndValue, FromDer, GeneralName, ParsedExtension, Pem, X509CertificationRequest,
 };
-
-use crate::fields::Fields;
 
 /// All that counts of a request. Other extensions that it asks for are not granted.
 #[derive(Debug, Default)]

@@ -6,14 +6,20 @@
 
 use std::sync::Arc;
 
+use apiserver_storage::ExtraOperation;
 use async_trait::async_trait;
 use keelson_objects::status::StatusError;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::sync::MutexGuard;
 
-use super::{Request, delete_options::delete_options, rounds::Rounds};
-use crate::{cluster::Cluster, metrics::admission::Step, registry::Kind, storage::ExtraOperation, user::User};
+use super::delete_options::delete_options;
+use super::rounds::Rounds;
+use crate::cluster::Cluster;
+use crate::metrics::admission::Step;
+use crate::registry::Kind;
+use crate::request::Request;
+use crate::user::User;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Operation {

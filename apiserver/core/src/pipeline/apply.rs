@@ -2,23 +2,18 @@
 
 use std::sync::Arc;
 
-use keelson_objects::{
-    managed_fields::{self, Conflicts, Entries, Malformed, Operation, Rejection},
-    meta,
-    schema::{self, Limits},
-    status::{Cause, Details, Reason, StatusError},
-    time,
-};
+use keelson_formats::json::Limits;
+use keelson_objects::managed_fields::{Conflicts, Entries, Malformed, Operation, Rejection};
+use keelson_objects::status::{Cause, Details, Reason, StatusError};
+use keelson_objects::{managed_fields, meta, time};
 use serde_json::{Value, json};
 
-use super::{
-    Pipeline, Reply, Request,
-    codec::{self, BODY_LIMIT, DEPTH_LIMIT, Expected},
-    ownership,
-    update::{Change, check_name, style_of},
-    versions::Spoken,
-};
+use super::codec::{BODY_LIMIT, DEPTH_LIMIT, Expected};
+use super::update::{Change, check_name, style_of};
+use super::versions::Spoken;
+use super::{Pipeline, codec, ownership};
 use crate::registry::Kind;
+use crate::request::{Reply, Request};
 
 /// How often an object may come and go while it is applied.
 const ATTEMPTS: usize = 5;
@@ -103,9 +98,11 @@ impl Pipeline {
 pub(super) fn decode(request: &Request, kind: &Kind) -> Result<(Value, Vec<String>), StatusError> {
     let limits = Limits { depth: DEPTH_LIMIT, bytes: BODY_LIMIT, ..Limits::default() };
     // Nearly all clients send JSON, which is read many times faster as such.
-    let as_json = schema::parse_json(&request.body.bytes, &limits).ok().filter(|parsed| parsed.duplicates.is_empty());
+    let as_json = keelson_formats::json::parse_json(&request.body.bytes, &limits)
+        .ok()
+        .filter(|parsed| parsed.duplicates.is_empty());
     let parsed = as_json
-        .map_or_else(|| schema::parse_yaml(&request.body.bytes, &limits), Ok)
+        .map_or_else(|| keelson_formats::yaml::parse_yaml(&request.body.bytes, &limits), Ok)
         .map_err(|error| StatusError::bad_request(format!("error decoding YAML: {error}")))?;
     let mut config = parsed.value;
     if !config.is_object() {

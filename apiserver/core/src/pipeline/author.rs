@@ -1,11 +1,12 @@
 //! What the history is told of a write. A heartbeat gets no author, which saves its put and tells the history to pass over it.
 
+use apiserver_storage::author::Author;
 use keelson_process::telemetry::current_traceparent;
 use serde_json::Value;
 
-use super::{Request, heartbeat::is_heartbeat};
+use super::heartbeat::is_heartbeat;
 use crate::registry::Kind;
-use crate::storage::author::Author;
+use crate::request::Request;
 
 /// Of each text that a client chooses.
 const MAX_TEXT_LENGTH: usize = 256;

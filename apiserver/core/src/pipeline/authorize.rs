@@ -4,9 +4,11 @@ use std::sync::Arc;
 
 use keelson_objects::status::StatusError;
 
-use super::{Pipeline, Request};
-use crate::authorization::{self, Attributes, Decision};
-use crate::request_info::RequestInfo;
+use super::Pipeline;
+use crate::authorization;
+use crate::authorization::Decision;
+use crate::request::Request;
+use crate::request_info::{Attributes, RequestInfo};
 use crate::user::User;
 
 impl Pipeline {
@@ -37,7 +39,7 @@ impl Pipeline {
 
     /// May the user do this, by the rights that the cache knows? See [`permit`](Pipeline::permit) for webhooks.
     pub fn authorize(&self, request: &Request) -> Result<(), StatusError> {
-        self.permit(&RequestInfo::of(request).attributes(&request.user))
+        self.permit(&request.info().attributes(&request.user))
     }
 
     /// Asks the authorizer; a denial is a Status in upstream's words. This cannot wait, so a request that reaches an authorization

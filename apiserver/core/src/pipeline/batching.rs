@@ -8,8 +8,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::Request;
 use crate::registry::Verb;
+use crate::request::Request;
 
 const WINDOW: Duration = Duration::from_millis(25);
 

@@ -5,8 +5,9 @@
 
 use keelson_objects::status::StatusError;
 
-use super::{Request, heartbeat::is_component};
+use super::heartbeat::is_component;
 use crate::cache::Usage;
+use crate::request::Request;
 use crate::user::User;
 
 /// The limit is divided by this for the reserve.

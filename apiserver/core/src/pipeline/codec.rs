@@ -1,21 +1,21 @@
 //! From a request's body to an object: media type, syntax, kind, schema, fields.
 
-use bytes::Bytes;
-use keelson_objects::{
-    managed_fields::SchemaNode,
-    meta, protobuf,
-    schema::{self, FieldValidation, Limits, SchemaRef, Source},
-    status::StatusError,
-    value::equal,
-};
-use serde_json::Value;
 use std::borrow::Cow;
 
-use super::{Body, Pipeline, Request};
+use apiserver_validation::fields::Fields;
+use bytes::Bytes;
+use keelson_formats::json::Limits;
+use keelson_objects::managed_fields::SchemaNode;
+use keelson_objects::schema::{FieldValidation, SchemaRef, Source};
+use keelson_objects::status::StatusError;
+use keelson_objects::value::equal;
+use keelson_objects::{meta, protobuf, schema};
+use serde_json::Value;
+
+use super::Pipeline;
 use crate::cache;
-use crate::fields::Fields;
 use crate::registry::{Form, Kind, Subresource, Verb};
-use crate::request::APPLY;
+use crate::request::{APPLY, Body, Request};
 
 /// The largest request body in bytes, the same as upstream's.
 pub const BODY_LIMIT: usize = 3 * 1024 * 1024;
@@ -50,12 +50,13 @@ pub(super) fn parse_body(body: &Body, expected: &str) -> Result<ParsedBody, Stat
     };
     match body.content_type.as_str() {
         "" | "application/json" => {
-            let parsed = schema::parse_json(&body.bytes, &limits)
+            let parsed = keelson_formats::json::parse_json(&body.bytes, &limits)
                 .map_err(|error| unrecognized(&format!("couldn't get version/kind; json parse error: {error}")))?;
             Ok(ParsedBody { value: parsed.value, duplicates: parsed.duplicates })
         }
         "application/yaml" | "application/x-yaml" | "text/yaml" => {
-            let parsed = schema::parse_yaml(&body.bytes, &limits).map_err(|error| unrecognized(&error))?;
+            let parsed =
+                keelson_formats::yaml::parse_yaml(&body.bytes, &limits).map_err(|error| unrecognized(&error))?;
             Ok(ParsedBody { value: parsed.value, duplicates: parsed.duplicates })
         }
         "application/vnd.kubernetes.protobuf" => {
@@ -331,7 +332,7 @@ pub(super) fn normalize_response(request: &Request, json: &mut Bytes) {
     let is_plain = matches!(&*request.subresource, "" | "status") && kind.translation.is_none();
     let is_spelled = match request.verb {
         Verb::Get => true,
-        Verb::Create => kind.answered_by.is_none() && !request.options.dry_run,
+        Verb::Create => !kind.is_virtual && !request.options.dry_run,
         // An update that removes the last finalizer deletes the object instead of committing it.
         Verb::Update | Verb::Patch => {
             !request.options.dry_run && memchr::memmem::find(json, b"\"deletionTimestamp\"").is_none()
@@ -341,7 +342,7 @@ pub(super) fn normalize_response(request: &Request, json: &mut Bytes) {
     if is_plain && is_spelled {
         return;
     }
-    let source = if kind.answered_by.is_some() { Source::Memory } else { Source::Store };
+    let source = if kind.is_virtual { Source::Memory } else { Source::Store };
     let schema = Expected::at(kind, &request.subresource).schema();
     if let Some(served) = schema.and_then(|schema| cache::as_served(json, schema, source)) {
         *json = served.into();

@@ -5,8 +5,10 @@ use std::sync::Arc;
 use futures::{StreamExt, stream};
 use keelson_objects::status::StatusError;
 
-use super::{Content, Pipeline, Reply, Request, delete_options::delete_options};
+use super::Pipeline;
+use super::delete_options::delete_options;
 use crate::cache::Entry;
+use crate::request::{Content, Reply, Request};
 
 /// The most deletes of one request that are under way at once, and the most JSON of their objects.
 const MAX_DELETES: usize = 32;

@@ -2,23 +2,20 @@
 
 use std::sync::Arc;
 
-use keelson_objects::{meta, status::StatusError, time};
+use apiserver_storage::ExtraOperation;
+use apiserver_validation::fields::FieldsMut;
+use keelson_objects::status::StatusError;
+use keelson_objects::{meta, time};
 use serde_json::Value;
 
-use super::{
-    Attributes, Pipeline, Reply, Request,
-    admission::{Extras, Subject, Warnings},
-    codec, metadata, ownership, refused, validation,
-    write::Written,
-};
+use super::admission::{Extras, Subject, Warnings};
+use super::write::Written;
+use super::{Attributes, Pipeline, codec, metadata, ownership, refused, validation};
+use crate::cache::{encode, with_version};
+use crate::cluster::Cluster;
+use crate::registry::{Context, Verb};
+use crate::request::{Reply, Request};
 use crate::request_info::RequestInfo;
-use crate::{
-    cache::{encode, with_version},
-    cluster::Cluster,
-    fields::FieldsMut,
-    registry::{Context, Verb},
-    storage::ExtraOperation,
-};
 
 /// How many names generateName tries before it gives up (upstream's number).
 const NAME_ATTEMPTS: usize = 8;
@@ -56,7 +53,7 @@ impl Pipeline {
         warnings: &mut Vec<String>,
     ) -> Result<bytes::Bytes, StatusError> {
         if request.verb != Verb::Create {
-            self.authorize_request(&request.user, &RequestInfo { verb: "create", ..RequestInfo::of(request) }).await?;
+            self.authorize_request(&request.user, &RequestInfo { verb: "create", ..request.info() }).await?;
         }
         let kind = &request.kind;
         if kind.is_closing() {
@@ -108,7 +105,7 @@ impl Pipeline {
         if has_version && !request.options.dry_run {
             return Err(StatusError::bad_request("resourceVersion should not be set on objects to be created"));
         }
-        self.store_new(request, &context, object, generated).await
+        self.store_new(request, &cluster, &context, object, generated).await
     }
 
     /// Stores a validated object unless its name is taken, and returns its JSON. Retries if a `generated` name or an
@@ -116,6 +113,7 @@ impl Pipeline {
     async fn store_new(
         &self,
         request: &Request,
+        cluster: &Cluster,
         context: &Context<'_>,
         mut object: Value,
         generated: bool,
@@ -130,7 +128,8 @@ impl Pipeline {
             }
             let mut operations = self.allocate(context, &mut object, None).await?;
             let name = meta::name(&object).to_owned();
-            let extras = self.admission_extras(request, Subject::created(&name, &mut object), context).await?;
+            let extras =
+                self.admission_extras(request, Subject::created(&name, &mut object), cluster, context.now).await?;
             operations.extend(extras.extra_operations);
             if request.options.dry_run {
                 if self.current(&request.user, kind, &request.namespace, &name).await?.is_some() {
@@ -243,10 +242,11 @@ impl Pipeline {
         &self,
         request: &Request,
         subject: Subject<'_>,
-        context: &Context<'_>,
+        cluster: &Cluster,
+        now: &str,
     ) -> Result<Extras, StatusError> {
         let ignored_warnings = Warnings::default();
-        self.admission.extras(&Attributes::new(request, subject, context.cluster, &ignored_warnings, context.now)).await
+        self.admission.extras(&Attributes::new(request, subject, cluster, &ignored_warnings, now)).await
     }
 }
 

@@ -1,24 +1,20 @@
 //! delete: preconditions, grace, finalizers, and the removal itself.
 
-use std::{borrow::Cow, sync::Arc};
+use std::borrow::Cow;
+use std::sync::Arc;
 
-use keelson_objects::{
-    meta,
-    status::{Status, StatusError},
-    time,
-};
+use keelson_objects::status::{Status, StatusError};
+use keelson_objects::{meta, time};
 use serde_json::{Value, json};
 
-use super::{
-    Pipeline, Reply, Request,
-    admission::Subject,
-    create::with_old_version,
-    delete_options::{delete_options, ignores_read_errors},
-    metadata,
-    update::ATTEMPTS,
-    write::{Current, Written},
-};
+use super::admission::Subject;
+use super::create::with_old_version;
+use super::delete_options::{delete_options, ignores_read_errors};
+use super::update::ATTEMPTS;
+use super::write::{Current, Written};
+use super::{Pipeline, metadata};
 use crate::registry::{DeleteOptions, Kind, Termination};
+use crate::request::{Reply, Request};
 
 /// Upstream returns a delete of these with their last state, and of the rest with a Status.
 const SHOWN_WHEN_GONE: &[&str] = &[

@@ -1,13 +1,13 @@
 //! How a client wants to have something deleted.
 
-use keelson_objects::{field::FieldError, status::StatusError};
+use keelson_objects::field::FieldError;
+use keelson_objects::status::StatusError;
 use serde_json::Value;
 
-use super::{
-    Request,
-    codec::{self, Expected},
-};
+use super::codec;
+use super::codec::Expected;
 use crate::registry::DeleteOptions;
+use crate::request::Request;
 
 pub(super) const IGNORE_READ_ERRORS: &str = "ignoreStoreReadErrorWithClusterBreakingPotential";
 const OPTIONS: Expected<'static> = Expected { group: "", version: "v1", kind: "DeleteOptions", form: None };

@@ -1,10 +1,11 @@
 //! Leader guards: the write of a leader commits only while it holds its Lease.
 
+use apiserver_storage::{Condition, Stored};
 use keelson_objects::status::{GroupResource, StatusError};
 use serde_json::Value;
 
-use super::{LeaderGuard, Pipeline};
-use crate::storage::{Condition, Stored};
+use super::Pipeline;
+use crate::request::LeaderGuard;
 
 const LEASES: GroupResource<'static> = GroupResource { group: "coordination.k8s.io", resource: "leases" };
 

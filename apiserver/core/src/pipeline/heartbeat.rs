@@ -4,8 +4,8 @@
 use keelson_wire::RENEWED_PREFIXES;
 use serde_json::Value;
 
-use super::Request;
 use crate::registry::Kind;
+use crate::request::Request;
 
 /// Fields that a heartbeat changes.
 const BEATS: [&str; 4] = ["renewTime", "lastHeartbeatTime", "managedFields", "resourceVersion"];

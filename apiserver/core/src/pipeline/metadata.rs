@@ -2,13 +2,11 @@
 
 use std::collections::HashSet;
 
-use keelson_objects::{
-    meta, names,
-    status::{GroupResource, StatusError},
-};
+use keelson_objects::status::{GroupResource, StatusError};
+use keelson_objects::{meta, names};
 use serde_json::{Value, json};
 
-use super::Request;
+use crate::request::Request;
 
 /// Fields that a client may send but never sets.
 const SERVER_FIELDS: &[&str] = &[

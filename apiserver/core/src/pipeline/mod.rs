@@ -36,31 +36,28 @@ mod validation;
 mod versions;
 mod write;
 
-use std::{ops::Deref, sync::Arc, time::Instant};
-
-use futures::future::BoxFuture;
-use keelson_objects::status::StatusError;
+use std::ops::Deref;
+use std::sync::Arc;
+use std::time::Instant;
 
 pub use admission::{Attributes, Chain, Extras, Operation, Plugin};
 pub use codec::{BODY_LIMIT, DEPTH_LIMIT, PATCH_TYPES, conform, schema_node_of};
 pub use collection::concurrent_deletes;
+use futures::future::BoxFuture;
+use keelson_objects::status::StatusError;
 pub use limits::Limits;
 
-use crate::{
-    audit,
-    cluster::{Cluster, Shared},
-    metrics::Metrics,
-    registry::{Action, Kind, Verb},
-    request_info::RequestInfo,
-};
-pub use crate::{
-    query::Options,
-    request::{Body, Content, LeaderGuard, Reply, Request},
-};
+use crate::audit;
+use crate::cluster::{Cluster, Shared};
+use crate::handler::Handlers;
+use crate::metrics::Metrics;
+use crate::registry::{Action, Kind, Verb};
+use crate::request::{Content, Reply, Request};
 
 pub struct Pipeline {
     pub shared: Shared,
     pub admission: Chain,
+    pub handlers: Handlers,
     pub limits: Limits,
     pub metrics: Metrics,
 }
@@ -90,7 +87,7 @@ impl Pipeline {
     }
 
     async fn try_handle(self: &Arc<Pipeline>, request: &Request) -> Result<Reply, StatusError> {
-        self.authorize_request(&request.user, &RequestInfo::of(request)).await?;
+        self.authorize_request(&request.user, &request.info()).await?;
         let _slot = self.limits.enter(request.verb).await?;
         self.execute(request).await
     }
@@ -138,12 +135,12 @@ impl Pipeline {
         if !request.kind.allows(request.verb) {
             return Err(not_supported(&request.kind, request.verb));
         }
-        if let Some(exchange) = &request.kind.answered_by {
+        if request.kind.is_virtual {
             let (object, warnings) = match request.verb {
                 Verb::Create => self.decode_object(request)?,
                 _ => Default::default(),
             };
-            let response = exchange.exchange(&self.cluster(), request, object).await?;
+            let response = self.exchange(request, object).await?;
             return Ok(Reply { warnings, ..response });
         }
         match request.verb {
@@ -186,6 +183,11 @@ impl Pipeline {
         }
     }
 
+    async fn exchange(self: &Arc<Pipeline>, request: &Request, body: serde_json::Value) -> Result<Reply, StatusError> {
+        let handler = self.handlers.exchange(&request.kind, &request.subresource);
+        handler.ok_or_else(StatusError::no_such_resource)?.exchange(&self.cluster(), request, body).await
+    }
+
     async fn dispatch_subresource(self: &Arc<Pipeline>, request: &Request) -> Result<Reply, StatusError> {
         let kind = &request.kind;
         let Some(subresource) = kind.find_subresource(&request.subresource) else {
@@ -199,14 +201,14 @@ impl Pipeline {
             (Action::Status | Action::Variant(_), Verb::Update) => self.update(request).await,
             (Action::Status | Action::Variant(_), Verb::Patch) => self.patch(request).await,
             (Action::Scale(fields), _) => self.scale(request, fields).await,
-            (Action::Exchange(exchange), _) => {
+            (Action::Exchange, _) => {
                 let body = match request.verb {
                     Verb::Get => serde_json::Value::Null,
                     _ => self.decode_exchange(request, subresource)?,
                 };
-                exchange.exchange(&self.cluster(), request, body).await
+                self.exchange(request, body).await
             }
-            (Action::Connect(_), _) => Err(StatusError::bad_request(format!(
+            (Action::Connect, _) => Err(StatusError::bad_request(format!(
                 "{} of {} is served on the REST port only",
                 subresource.name, kind.resource
             ))),

@@ -3,21 +3,16 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use keelson_objects::{
-    meta,
-    status::{GroupResource, StatusError},
-    time,
-};
+use keelson_objects::status::{GroupResource, StatusError};
+use keelson_objects::{meta, time};
 use serde_json::Value;
 
-use super::{
-    Pipeline, Request, codec,
-    create::with_old_version,
-    ownership,
-    update::{ATTEMPTS, is_released},
-    write::Written,
-};
+use super::create::with_old_version;
+use super::update::{ATTEMPTS, is_released};
+use super::write::Written;
+use super::{Pipeline, codec, ownership};
 use crate::registry::Kind;
+use crate::request::Request;
 
 impl Pipeline {
     pub(crate) async fn modify(

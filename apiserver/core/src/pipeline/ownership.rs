@@ -1,19 +1,17 @@
 //! Who set which field: `metadata.managedFields`, kept through every write.
 
-use keelson_objects::{
-    managed_fields::{self, Entries, Identity, Operation},
-    meta,
-    status::StatusError,
-    value::equal,
-};
+use apiserver_validation::{Errors, Path};
+use keelson_objects::managed_fields::{self, Entries, Identity, Operation};
+use keelson_objects::meta;
+use keelson_objects::status::StatusError;
+use keelson_objects::value::equal;
 use serde_json::{Value, json};
 
-use super::{Request, codec, versions::Spoken};
-use crate::{
-    registry::{Kind, Registry, Verb},
-    user::User,
-    validation::{Errors, Path},
-};
+use super::codec;
+use super::versions::Spoken;
+use crate::registry::{Kind, Registry, Verb};
+use crate::request::Request;
+use crate::user::User;
 
 /// The longest name of a manager; that of a program, which is ASCII in a header, is cut.
 const MANAGER: usize = 128;

@@ -2,21 +2,18 @@
 
 use std::sync::Arc;
 
-use keelson_objects::{
-    field::{FieldError, Path},
-    patch::{self, json_patch, merge_patch, strategic_merged},
-    schema::{self, Limits},
-    status::{Details, StatusError},
-};
+use keelson_formats::json::Limits;
+use keelson_objects::field::{FieldError, Path};
+use keelson_objects::patch;
+use keelson_objects::patch::{json_patch, merge_patch, strategic_merged};
+use keelson_objects::status::{Details, StatusError};
 use serde_json::Value;
 
-use super::{
-    PATCH_TYPES, Pipeline, Reply, Request,
-    codec::{self, BODY_LIMIT, DEPTH_LIMIT, Expected},
-    update::{Change, check_name, style_of},
-    write::Current,
-};
-use crate::request::APPLY;
+use super::codec::{BODY_LIMIT, DEPTH_LIMIT, Expected};
+use super::update::{Change, check_name, style_of};
+use super::write::Current;
+use super::{PATCH_TYPES, Pipeline, codec};
+use crate::request::{APPLY, Reply, Request};
 
 /// Only a built-in schema says how a strategic merge patch is applied.
 const PATCH_TYPES_WITHOUT_SCHEMA: &[&str] = &["application/json-patch+json", "application/merge-patch+json", APPLY];
@@ -48,7 +45,7 @@ impl Patch<'_> {
             _ => return Err(StatusError::unsupported_media_type(PATCH_TYPES)),
         };
         let limits = Limits { depth: DEPTH_LIMIT, bytes: BODY_LIMIT, ..Limits::default() };
-        let mut parsed = schema::parse_json(&request.body.bytes, &limits)
+        let mut parsed = keelson_formats::json::parse_json(&request.body.bytes, &limits)
             .map_err(|error| StatusError::bad_request(format!("error decoding patch: {error}")))?;
         if let (Type::Strategic, Some(members)) = (&of, parsed.value.as_object_mut()) {
             // Upstream's smpPatcher converts the merged object by its Go type, so what these two say has no effect. Clients rely on

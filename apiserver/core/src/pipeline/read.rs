@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use keelson_objects::status::StatusError;
 
-use super::{Content, Pipeline, Reply, Request};
+use super::Pipeline;
 use crate::authorization;
 use crate::cache::{Listing, Selection, converted, node_view};
+use crate::request::{Content, Reply, Request};
 use crate::request_info::RequestInfo;
 
 impl Pipeline {
@@ -79,7 +80,7 @@ impl Pipeline {
         if self.cache.get(&namespaces, "", &request.namespace).is_none_or(|it| it.revision() <= revision) {
             return Ok(());
         }
-        let everywhere = RequestInfo { namespace: "", ..RequestInfo::of(request) };
+        let everywhere = RequestInfo { namespace: "", ..request.info() };
         if authorization::evaluate(self.authorizer.as_ref(), &request.user, &everywhere).await.is_allowed() {
             return Ok(());
         }
@@ -103,7 +104,7 @@ fn selection(request: &Request) -> Result<Selection, StatusError> {
 }
 
 /// Upstream's ValidateListOptions, for what both ports can ask.
-fn validate_versions(options: &super::Options, watch: bool) -> Result<(), StatusError> {
+fn validate_versions(options: &crate::query::Options, watch: bool) -> Result<(), StatusError> {
     let refuse = |field: &str, kind: &str, detail: &str| {
         let message = format!("{field}: {kind}: {detail}");
         let error = StatusError::invalid("meta.k8s.io", "ListOptions", "", &[]);

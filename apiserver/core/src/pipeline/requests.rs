@@ -5,18 +5,15 @@ use std::sync::{Arc, LazyLock};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use keelson_objects::{status::StatusError, time};
+use keelson_objects::status::StatusError;
+use keelson_objects::time;
 use serde_json::Value;
 
-use super::{
-    Attributes, Chain, Operation, Pipeline, Reply, Request,
-    admission::{Subject, Warnings},
-    metadata,
-};
-use crate::{
-    cluster::{Change, Cluster, Requests, Shared},
-    registry::{Action, Kind},
-};
+use super::admission::{Subject, Warnings};
+use super::{Attributes, Chain, Operation, Pipeline, metadata};
+use crate::cluster::{Change, Cluster, Requests, Shared};
+use crate::registry::{Action, Kind};
+use crate::request::{Reply, Request};
 
 impl Cluster {
     /// The plugins that requests pass. It stands here since plugins know the cluster, and not the other way round.
@@ -54,7 +51,7 @@ impl Requests for Pipeline {
 
     async fn admit(self: Arc<Self>, request: &Request, body: &mut Value) -> Result<Vec<String>, StatusError> {
         let action = request.kind.find_subresource(&request.subresource).map(|subresource| &subresource.action);
-        let is_connection = matches!(action, Some(Action::Connect(_)));
+        let is_connection = matches!(action, Some(Action::Connect));
         let operation = if is_connection { Operation::Connect } else { Operation::Create };
         if !is_connection {
             metadata::fill_namespace(body, request)?;

@@ -5,15 +5,14 @@ use std::sync::Arc;
 use keelson_objects::status::StatusError;
 use serde_json::{Value, json};
 
-use super::{
-    Pipeline, Reply, Request, apply,
-    codec::{self, Expected},
-    patch::Patch,
-    replicas::{scaled, view},
-    update::{Change, Style},
-    write::Current,
-};
+use super::codec::Expected;
+use super::patch::Patch;
+use super::replicas::{scaled, view};
+use super::update::{Change, Style};
+use super::write::Current;
+use super::{Pipeline, apply, codec};
 use crate::registry::{ScaleFields, Verb};
+use crate::request::{Reply, Request};
 
 const SCALE: Expected<'static> = Expected { group: "autoscaling", version: "v1", kind: "Scale", form: None };
 

@@ -6,14 +6,15 @@
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
-use keelson_objects::{status::StatusError, value::equal};
+use keelson_objects::status::StatusError;
+use keelson_objects::value::equal;
 use keelson_process::TokenBucket;
 use parking_lot::Mutex;
 use serde_json::Value;
 use tracing::Span;
 
-use super::Request;
 use crate::registry::Verb;
+use crate::request::Request;
 
 /// How many new traces may start in a burst. A write that continues a trace is not counted.
 const NEW_TRACE_BURST: u32 = 2000;

@@ -3,20 +3,15 @@
 
 use std::sync::Arc;
 
-use keelson_objects::{
-    meta,
-    status::{Reason, StatusError},
-    time,
-};
+use keelson_objects::status::{Reason, StatusError};
+use keelson_objects::{meta, time};
 use serde_json::Value;
 
-use super::{
-    Body, Content, Pipeline, Reply, Request,
-    codec::{self, Expected},
-    patch::Patch,
-    validation,
-};
+use super::codec::Expected;
+use super::patch::Patch;
+use super::{Pipeline, codec, validation};
 use crate::registry::{Kind, Translation, Verb};
+use crate::request::{Body, Content, Reply, Request};
 
 /// How often a patch begins again because others were faster.
 const ATTEMPTS: usize = 100;

@@ -1,15 +1,16 @@
 //! Deletes an object that cannot be decrypted or decoded (KEP-3926). Nobody knows its finalizers, and admission cannot see it.
 
+use apiserver_storage::{Outcome, Write};
 use keelson_objects::field::FieldError;
 use keelson_objects::status::{Status, StatusError};
 use keelson_wire::etcdserverpb::RangeRequest;
 
 use super::delete_options::{IGNORE_READ_ERRORS, invalid};
-use super::{Pipeline, Reply, Request, author};
+use super::{Pipeline, author};
 use crate::cache;
 use crate::registry::DeleteOptions;
+use crate::request::{Reply, Request};
 use crate::request_info::RequestInfo;
-use crate::storage::{self, Outcome, Write};
 
 impl Pipeline {
     pub(super) async fn delete_unreadable(
@@ -30,16 +31,13 @@ impl Pipeline {
         else {
             return reject("cannot be set together with any option but dryRun");
         };
-        self.authorize_request(
-            user,
-            &RequestInfo { verb: "unsafe-delete-ignore-read-errors", ..RequestInfo::of(request) },
-        )
-        .await?;
+        self.authorize_request(user, &RequestInfo { verb: "unsafe-delete-ignore-read-errors", ..request.info() })
+            .await?;
 
         let (resource, key) = (kind.as_group_resource(), kind.storage_key(namespace, name));
         let stored = self.store.range(RangeRequest { key: key.clone().into(), ..Default::default() }).await?.kvs.pop();
         let stored = stored.ok_or_else(|| StatusError::not_found(&resource, name))?;
-        if storage::undecryptable(&stored.value).is_some() {
+        if apiserver_storage::undecryptable(&stored.value).is_some() {
             // The object is whole if only a KMS plugin is down.
             self.store.encryption_health().map_err(StatusError::service_unavailable)?;
         } else if cache::decode(kind, &kind.relative_key(namespace, name), &stored.value, stored.mod_revision).is_ok() {

@@ -1,27 +1,24 @@
 //! update, and the engine behind every optimistic write: read, make the wanted object, validate it, store it if the
 //! object is still what was read, otherwise begin again.
 
-use std::{borrow::Cow, sync::Arc};
+use std::borrow::Cow;
+use std::sync::Arc;
 
+use apiserver_storage::ExtraOperation;
 use bytes::Bytes;
-use keelson_objects::{meta, status::StatusError, time, value::equal};
+use keelson_objects::status::StatusError;
+use keelson_objects::value::equal;
+use keelson_objects::{meta, time};
 use serde_json::Value;
 
-use super::{
-    Pipeline, Reply, Request,
-    admission::Subject,
-    codec,
-    create::with_old_version,
-    metadata, ownership, refused,
-    replicas::{scaled, view},
-    validation,
-    write::{Current, Written},
-};
-use crate::{
-    cluster::Cluster,
-    registry::{Action, Context, Kind, ScaleFields, Variant},
-    storage::ExtraOperation,
-};
+use super::admission::Subject;
+use super::create::with_old_version;
+use super::replicas::{scaled, view};
+use super::write::{Current, Written};
+use super::{Pipeline, codec, metadata, ownership, refused, validation};
+use crate::cluster::Cluster;
+use crate::registry::{Action, Context, Kind, ScaleFields, Variant};
+use crate::request::{Reply, Request};
 
 /// How often a write without a resourceVersion begins again when others are faster: as good as always, as upstream.
 pub(super) const ATTEMPTS: usize = 1000;
@@ -132,7 +129,7 @@ impl Pipeline {
             }
             let context = self.context(request, &cluster, &now);
             let subject = Subject::updated(name, &mut object, &current.value);
-            let extras = match self.admission_extras(request, subject, &context).await {
+            let extras = match self.admission_extras(request, subject, &cluster, &now).await {
                 Err(error) if !current.exact => {
                     let newest = self.exact(&request.user, kind, namespace, name).await?.ok_or_else(missing)?;
                     if newest.revision == current.revision {

@@ -1,24 +1,24 @@
 //! Validation of an object: the generic rules for metadata and those of its kind, gathered into one Invalid error.
 
-use keelson_objects::{field::FieldError, meta, status::StatusError};
+use apiserver_validation::Errors;
+use keelson_objects::field::FieldError;
+use keelson_objects::meta;
+use keelson_objects::status::StatusError;
 use serde_json::Value;
 
-use crate::{
-    registry::{Context, Variant},
-    validation::{self as rules, Errors},
-};
+use crate::registry::{Context, Variant};
 
 pub(super) fn of_new(context: &Context<'_>, object: &Value) -> Result<(), StatusError> {
     let kind = context.kind;
     let mut errors = Errors::new();
-    rules::meta::validate(
+    apiserver_validation::meta::validate(
         object,
         kind.namespaced(),
         |name, prefix| kind.strategy.validate_name(name, prefix),
         &mut errors,
     );
     if kind.form.is_none() {
-        rules::meta::finalizer_names(object, &mut errors);
+        apiserver_validation::meta::finalizer_names(object, &mut errors);
     }
     let mut errors = errors.into_vec();
     errors.extend(kind.strategy.validate(context, object));
@@ -50,9 +50,9 @@ pub(super) fn of_variant(
 
 fn metadata(context: &Context<'_>, object: &Value, old: &Value) -> Vec<FieldError> {
     let mut errors = Errors::new();
-    rules::meta::validate_update(object, old, &mut errors);
+    apiserver_validation::meta::validate_update(object, old, &mut errors);
     if context.kind.form.is_none() {
-        rules::meta::finalizer_names(object, &mut errors);
+        apiserver_validation::meta::finalizer_names(object, &mut errors);
     }
     errors.into_vec()
 }

@@ -3,15 +3,13 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use keelson_objects::{
-    managed_fields::{SchemaNode, Versions},
-    meta,
-    status::StatusError,
-};
+use apiserver_validation::fields::FieldsMut;
+use keelson_objects::managed_fields::{SchemaNode, Versions};
+use keelson_objects::meta;
+use keelson_objects::status::StatusError;
 use serde_json::Value;
 
 use super::codec::Expected;
-use crate::fields::FieldsMut;
 use crate::registry::{Kind, Registry};
 use crate::request::Request;
 

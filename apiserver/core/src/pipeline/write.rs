@@ -2,17 +2,20 @@
 
 use std::sync::Arc;
 
+use apiserver_storage::author::Author;
+use apiserver_storage::{ExtraOperation, Outcome, Stored, Write};
 use bytes::Bytes;
-use keelson_objects::{meta, status::StatusError};
+use keelson_objects::meta;
+use keelson_objects::status::StatusError;
 use serde_json::Value;
 
-use super::{Pipeline, Request, author, capacity, essential::is_essential, trace};
-use crate::{
-    cache::{self, Entry, converted, node_view},
-    registry::{Kind, Verb},
-    storage::{ExtraOperation, Outcome, Stored, Write, author::Author},
-    user::User,
-};
+use super::essential::is_essential;
+use super::{Pipeline, author, capacity, trace};
+use crate::cache;
+use crate::cache::{Entry, converted, node_view};
+use crate::registry::{Kind, Verb};
+use crate::request::Request;
+use crate::user::User;
 
 /// How often the Lease of a guard may turn out to be renewed meanwhile.
 const GUARD_ATTEMPTS: usize = 5;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use apiserver_validation::fields::Fields;
 use keelson_objects::status::StatusError;
 use keelson_process::identity::Bundle;
 use keelson_wire::node::node_client::NodeClient;
@@ -10,7 +11,6 @@ use tonic::transport::{Channel, ClientTlsConfig, Endpoint, Identity};
 use tonic::{Code, Status};
 
 use crate::cluster::Cluster;
-use crate::fields::Fields;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const KEEP_ALIVE: Duration = Duration::from_secs(30);
@@ -39,14 +39,14 @@ pub async fn channel(cluster: &Cluster, node: &str) -> Result<Channel, StatusErr
     let trusted = Bundle::of_cluster(&identity.ca).map_err(StatusError::internal)?;
     let tls = ClientTlsConfig::new().identity(Identity::from_pem(&identity.certificate, &identity.key));
     let endpoint = Endpoint::from_shared(url.clone())
-        .and_then(|endpoint| crate::storage::with_tls_trusting(endpoint, tls, trusted))
+        .and_then(|endpoint| apiserver_storage::with_tls_trusting(endpoint, tls, trusted))
         .map_err(StatusError::internal)?
         .connect_timeout(CONNECT_TIMEOUT)
         .http2_keep_alive_interval(KEEP_ALIVE)
         .initial_stream_window_size(STREAM_WINDOW)
         .keep_alive_while_idle(true)
         .tcp_nodelay(true);
-    crate::storage::connect_by_tcp(&endpoint)
+    apiserver_storage::connect_by_tcp(&endpoint)
         .await
         .map_err(|error| StatusError::internal(format!("error dialing backend: {url}: {}", causes(&error))))
 }
@@ -106,8 +106,9 @@ pub fn agent_address(node: &Value) -> Option<(&str, u16)> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::json;
+
+    use super::*;
 
     #[test]
     fn an_agent_is_found_by_its_nodes_internal_address() {

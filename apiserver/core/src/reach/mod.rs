@@ -1,25 +1,31 @@
-//! How the API server speaks HTTP with servers that it is told of: webhooks, extension API servers, what people reach by a proxy.
+//! How the API server reaches what runs in the cluster: Services, pods, node agents and its peers.
 //!
-//! - [`Destination`]: a Service is served by the cluster's own data, since this process may stand where the addresses of
-//!   Services lead nowhere.
-//! - A pod is reached at its address: directly, or else through its node's agent ([`pods`]).
-//! - Connections are kept and used again. There is one [`Client`] for each way in which a server is known ([`Access`]).
+//! A pod is reached at its address: directly, or else through its node's agent.
 
 pub mod agents;
-mod client;
-mod configured;
-mod connector;
-mod destination;
-mod failure;
 pub mod own;
 mod pods;
 pub mod servers;
+mod services;
 mod tunnel;
 mod webhook;
 
-pub use client::{Access, Body, Client, Reach, body};
-pub use configured::ConfiguredWebhook;
-pub use destination::Destination;
-pub use failure::in_words;
-pub use pods::{PodNetwork, is_proxyable};
-pub use webhook::{Webhook, complaint};
+use std::sync::Arc;
+
+use keelson_process::identity::TlsMaterial;
+pub use pods::is_proxyable;
+pub use services::{endpoint_of_service, pod_of_service};
+pub use webhook::Webhook;
+
+use crate::cluster::Cluster;
+use crate::outbound::{Access, Client};
+
+/// Returns a client that reaches pods too. It presents `own`, and requires `peer` as the common name of the server's certificate.
+pub fn client(
+    cluster: &Cluster,
+    access: &Access,
+    own: Option<&TlsMaterial>,
+    peer: Option<&str>,
+) -> Result<Client, String> {
+    cluster.0.shared().clients.get(Arc::new(pods::Dialer(Arc::downgrade(&cluster.0))), access, own, peer)
+}

@@ -12,8 +12,8 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::agents::agent_address;
-use super::{Access, Client, Destination, body};
 use crate::cluster::Cluster;
+use crate::outbound::{Access, Client, Destination, body};
 use crate::user::User;
 
 /// The common name and the organization of every API server's certificate.
@@ -27,7 +27,7 @@ fn client(cluster: &Cluster, host: &str, peer: Option<&str>) -> Result<Client, S
     let lacking = "this API server has no certificate for node agents (--kubelet-client-certificate)";
     let own = cluster.settings().node_client.as_ref().ok_or(lacking)?.load().map_err(|error| error.to_string())?;
     let access = Access { server_name: host.to_owned(), trust: Trust { ca: own.ca.clone(), anybody: false } };
-    cluster.reach().client_of(cluster, &access, Some(&own), peer)
+    super::client(cluster, &access, Some(&own), peer)
 }
 
 /// A node reports its own address and port. If the CA of nodes also vouches for the API server and the store, they must not be

@@ -6,37 +6,23 @@
 use std::fs::File;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::path::PathBuf;
 use std::pin::pin;
-use std::str::FromStr;
+use std::sync::Weak;
 use std::time::Duration;
 
+use apiserver_validation::fields::Fields;
 use nix::sched::{CloneFlags, setns};
 use serde_json::Value;
 use tokio::net::{TcpSocket, TcpStream};
 use tokio_util::either::Either;
 
 use super::tunnel::Tunnel;
-use crate::cluster::Cluster;
-use crate::fields::Fields;
+use crate::cluster::{Cluster, Requests};
+use crate::outbound::{Io, PodDialer};
+use crate::settings::PodNetwork;
 
 /// As long as Go's dialer waits before it tries the other address family.
 const HEAD_START: Duration = Duration::from_millis(300);
-
-/// The network namespace that has routes to the pods.
-#[derive(Clone, Debug)]
-pub enum PodNetwork {
-    Host,
-    Namespace(PathBuf),
-}
-
-impl FromStr for PodNetwork {
-    type Err = !;
-
-    fn from_str(text: &str) -> Result<PodNetwork, !> {
-        Ok(if text == "host" { PodNetwork::Host } else { PodNetwork::Namespace(text.into()) })
-    }
-}
 
 impl PodNetwork {
     /// A pod of a dual-stack cluster may listen in one family only.
@@ -66,12 +52,18 @@ impl PodNetwork {
     }
 }
 
-pub(super) async fn connect(
-    cluster: &Cluster,
-    namespace: &str,
-    name: &str,
-    port: u16,
-) -> io::Result<Either<TcpStream, Tunnel>> {
+/// The reference is weak, because the server owns the clients that hold this.
+pub(super) struct Dialer(pub Weak<dyn Requests>);
+
+#[async_trait::async_trait]
+impl PodDialer for Dialer {
+    async fn connect(&self, namespace: &str, name: &str, port: u16) -> io::Result<Box<dyn Io>> {
+        let cluster = Cluster(self.0.upgrade().ok_or_else(|| io::Error::other("the server is stopping"))?);
+        Ok(Box::new(connect(&cluster, namespace, name, port).await?))
+    }
+}
+
+async fn connect(cluster: &Cluster, namespace: &str, name: &str, port: u16) -> io::Result<Either<TcpStream, Tunnel>> {
     let found = cluster.find("", "pods", namespace, name).await.map_err(io::Error::other)?;
     let entry = found.ok_or_else(|| io::Error::other(format!("pods {name:?} not found")))?;
     let pod = entry.value().map_err(io::Error::other)?;
@@ -80,7 +72,7 @@ pub(super) async fn connect(
         return Err(io::Error::other(format!("pod {name:?} is not running, and has no address")));
     }
     let tunnel = async { Tunnel::open(cluster, &pod, &addresses, port).await.map(Either::Right) };
-    let Some(network) = &cluster.reach().pod_network else { return tunnel.await };
+    let Some(network) = &cluster.settings().pod_network else { return tunnel.await };
     first_of(async { network.connect(&addresses, port).await.map(Either::Left) }, tunnel).await
 }
 

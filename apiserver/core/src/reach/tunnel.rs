@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
+use apiserver_validation::fields::Fields;
 use bytes::{Buf, Bytes};
 use futures::Stream;
 use keelson_wire::node::port_forward_input::{Input, Open};
@@ -19,7 +20,6 @@ use tonic::Streaming;
 
 use super::agents::{agent, node_name};
 use crate::cluster::Cluster;
-use crate::fields::Fields;
 
 /// Messages on their way to the agent.
 const IN_FLIGHT: usize = 16;

@@ -2,28 +2,23 @@
 
 use std::time::Duration;
 
-use base64::{Engine, prelude::BASE64_STANDARD};
+use apiserver_validation::fields::Fields;
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
-use http::{Request, Response, header};
-use http_body_util::{BodyExt, LengthLimitError, Limited};
-use hyper::body::Incoming;
+use http::{Request, header};
 use keelson_formats::host::without_brackets;
 use keelson_formats::json::{Limits, ParseError, parse_json};
 use keelson_objects::status::StatusError;
 use keelson_process::identity::Trust;
 use serde_json::Value;
 
-use super::{Access, Destination, body, in_words};
 use crate::cluster::Cluster;
-use crate::fields::Fields;
+use crate::outbound::{Access, Destination, MAX_RESPONSE_BYTES, body, complaint, in_words, receive};
 
 const HTTPS: u16 = 443;
-/// More than the largest patch of the largest object.
-const MAX_RESPONSE_BYTES: usize = 16 << 20;
 /// More than the largest object has. Parsed, the values that fit into a response would take over half a gigabyte.
 const MAX_VALUES: usize = 800_000;
-/// How much of an error page is told.
-const SHOWN: usize = 1024;
 
 pub struct Webhook {
     address: Address,
@@ -75,7 +70,7 @@ impl Webhook {
         user_agent: &str,
         review: Vec<u8>,
     ) -> Result<(u16, Bytes), String> {
-        let client = cluster.reach().client(cluster, &self.access, None)?;
+        let client = super::client(cluster, &self.access, None, None)?;
         let destination = self.address.destination(cluster).await.map_err(|error| error.to_string())?;
         let request = Request::post(destination.uri(path).map_err(|error| error.to_string())?)
             .header(header::HOST, &self.address.authority)
@@ -93,19 +88,6 @@ impl Webhook {
         // A review has some levels above its objects.
         let limits = Limits { depth: Limits::default().depth + 8, bytes: MAX_RESPONSE_BYTES, values: MAX_VALUES };
         parse_json(json, &limits).map(|parsed| parsed.value)
-    }
-}
-
-/// Its code and its body.
-#[keelson_process::boxed]
-pub(super) async fn receive(response: Response<Incoming>) -> Result<(u16, Bytes), String> {
-    let code = response.status().as_u16();
-    match Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect().await {
-        Ok(body) => Ok((code, body.to_bytes())),
-        Err(error) if error.is::<LengthLimitError>() => {
-            Err(format!("the response is larger than {} MiB", MAX_RESPONSE_BYTES >> 20))
-        }
-        Err(error) => Err(in_words(error.as_ref())),
     }
 }
 
@@ -132,7 +114,7 @@ impl Address {
     /// Where it is at this moment.
     async fn destination(&self, cluster: &Cluster) -> Result<Destination, StatusError> {
         match &self.service {
-            Some((namespace, name)) => Destination::of_service(cluster, namespace, name, self.port).await,
+            Some((namespace, name)) => super::endpoint_of_service(cluster, namespace, name, self.port).await,
             None => Ok(Destination::Host { host: self.host.clone(), port: self.port }),
         }
     }
@@ -140,23 +122,6 @@ impl Address {
 
 fn slashed(path: &str) -> String {
     if path.starts_with('/') { path.to_owned() } else { format!("/{path}") }
-}
-
-/// As upstream's clients read a response that is none.
-pub fn complaint(code: u16, body: &[u8]) -> String {
-    let told = String::from_utf8_lossy(&body[..body.len().min(SHOWN)]);
-    let told = told.trim();
-    match code {
-        400 => "the server rejected our request for an unknown reason".to_owned(),
-        401 => "the server has asked for the client to provide credentials".to_owned(),
-        403 => told.to_owned(),
-        404 => "the server could not find the requested resource".to_owned(),
-        405 => "the server does not allow this method on the requested resource".to_owned(),
-        429 => "the server has received too many requests and has asked us to try again later".to_owned(),
-        503 => "the server is currently unable to handle the request".to_owned(),
-        500.. => format!("an error on the server ({told:?}) has prevented the request from succeeding"),
-        _ => format!("the server responded with the status code {code} but did not return more information"),
-    }
 }
 
 #[cfg(test)]

@@ -1,17 +1,13 @@
 //! One kind as data: its names, scope, verbs, storage location, subresources, columns and strategy.
 
-use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-    time::Duration,
-};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use keelson_objects::status::GroupResource;
 use serde_json::Value;
 
-use super::{Column, Converter, Exchange, Form, Plain, Strategy, Subresource, Text, Translation, Verb, at};
+use super::{Column, Converter, Form, Plain, Strategy, Subresource, Text, Translation, Verb, at};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Scope {
@@ -77,8 +73,8 @@ pub struct Kind {
     pub deprecation: Option<Text>,
     /// The kind is about to go: there will be no new objects.
     pub is_closing: AtomicBool,
-    /// Objects are not stored: whoever posts one, or asks for some, gets a response from this.
-    pub answered_by: Option<Arc<dyn Exchange>>,
+    /// Objects are not stored: a handler responds to each request.
+    pub is_virtual: bool,
     /// Objects are stored as those of another kind.
     pub translation: Option<Translation>,
     /// The kind's number, which no other has or had: its index in the watch cache. Set by the registry.
@@ -114,7 +110,7 @@ impl Kind {
             form: None,
             deprecation: None,
             is_closing: AtomicBool::new(false),
-            answered_by: None,
+            is_virtual: false,
             translation: None,
             index: usize::MAX,
             group,
@@ -191,10 +187,16 @@ impl Kind {
         self
     }
 
-    pub fn answered_by(mut self, exchange: impl Exchange) -> Kind {
+    /// Makes this a virtual kind whose only verb is `create`.
+    pub fn not_stored(mut self) -> Kind {
         self.verbs = Verb::CREATE;
-        self.answered_by = Some(Arc::new(exchange));
+        self.is_virtual = true;
         self
+    }
+
+    /// Returns false for a virtual kind, and for one that is stored as another.
+    pub fn has_own_storage(&self) -> bool {
+        !self.is_virtual && self.translation.is_none()
     }
 
     pub fn namespaced(&self) -> bool {

@@ -20,6 +20,7 @@ mod table;
 mod text;
 mod translation;
 mod verb;
+mod view;
 
 pub use column::{Cell, Column};
 pub use derived::Derived;
@@ -27,14 +28,14 @@ pub use extension::Extension;
 pub use form::{Converter, Form, Source};
 pub use kind::{Kind, Scope, SelectableField};
 pub use present::Registry;
+use serde_json::Value;
 pub use strategy::{Context, DeleteOptions, Plain, Strategy, Termination};
-pub use subresource::{Action, Connect, Exchange, ScaleFields, Subresource, Variant};
+pub use subresource::{Action, ScaleFields, Subresource, Variant};
 pub use table::{IncludeObject, Kinds};
 pub use text::Text;
 pub use translation::Translation;
 pub use verb::Verb;
-
-use serde_json::Value;
+pub use view::{CachedObject, ClusterView};
 
 /// The value at a path such as `spec.replicas`; null where there is none.
 pub fn at<'o>(object: &'o Value, path: &str) -> &'o Value {

@@ -11,11 +11,14 @@
 //! and `validate_update`. (Upstream defaults while it decodes, that is before admission; the pipeline does so as well,
 //! and once more after admission plugins have changed the object.)
 
-use keelson_objects::{field::FieldError, names, status::StatusError};
+use apiserver_storage::ExtraOperation;
+use keelson_objects::field::FieldError;
+use keelson_objects::names;
+use keelson_objects::status::StatusError;
 use serde_json::Value;
 
-use super::Kind;
-use crate::{cluster::Cluster, storage::ExtraOperation, user::User};
+use super::{ClusterView, Kind};
+use crate::user::User;
 
 /// What a strategy may know about the request beside the objects.
 pub struct Context<'a> {
@@ -25,7 +28,7 @@ pub struct Context<'a> {
     pub namespace: &'a str,
     pub user: &'a User,
     pub dry_run: bool,
-    pub cluster: &'a Cluster,
+    pub cluster: &'a dyn ClusterView,
     /// RFC 3339 in whole seconds, the request's one idea of the present.
     pub now: &'a str,
     /// What validation found that is no reason to refuse, kept for [`Strategy::warnings`].

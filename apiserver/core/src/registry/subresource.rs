@@ -1,21 +1,11 @@
-//! Subresources as data: status and scale are generic, the rest name a handler.
-//!
-//! Handlers live in the crate `handlers`. By the time that one is called the request is authenticated,
-//! authorized and counted against the limits; a body is decoded and its schema checked.
+//! Subresources as data. Status, scale and variants are generic. The others have a handler, which the pipeline looks up by name.
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
-use keelson_objects::{field::FieldError, status::StatusError};
+use keelson_objects::field::FieldError;
 use serde_json::Value;
 
 use super::{Context, Text, Verb};
-use crate::{
-    cluster::Cluster,
-    connection::{HttpRequest, Payload},
-    request::{Reply, Request},
-    response::Response,
-};
 
 #[derive(Clone)]
 pub struct Subresource {
@@ -36,9 +26,9 @@ pub enum Action {
     /// An update of the main object under other rules (ephemeralcontainers, resize, namespaces/finalize, approval).
     Variant(Arc<dyn Variant>),
     /// One object in, one out (binding, eviction, token).
-    Exchange(Arc<dyn Exchange>),
+    Exchange,
     /// Takes over the connection or streams its response (log, exec, attach, portforward, proxy). REST listener only.
-    Connect(Arc<dyn Connect>),
+    Connect,
 }
 
 /// Where a kind keeps what Scale shows: paths such as `spec.replicas`.
@@ -56,27 +46,6 @@ pub trait Variant: Send + Sync + 'static {
     fn prepare(&self, context: &Context<'_>, object: &mut Value, old: &Value);
 
     fn validate(&self, context: &Context<'_>, object: &Value, old: &Value) -> Vec<FieldError>;
-}
-
-#[async_trait]
-pub trait Exchange: Send + Sync + 'static {
-    /// `body` is the decoded object (POST) or null (GET, also of a list). Use `Cluster::modify` for an optimistic update of the main object.
-    async fn exchange(&self, cluster: &Cluster, request: &Request, body: Value) -> Result<Reply, StatusError>;
-}
-
-#[async_trait(?Send)]
-pub trait Connect: 'static + Send + Sync {
-    /// Responds to the HTTP request itself. An `Err` becomes a Status body.
-    ///
-    /// After a response with the status 101, `payload` is what the client
-    /// sends, and the response's body goes to the client as it is.
-    async fn connect(
-        &self,
-        cluster: &Cluster,
-        request: Request,
-        http: HttpRequest,
-        payload: Payload,
-    ) -> Result<Response, StatusError>;
 }
 
 impl Subresource {
@@ -97,9 +66,8 @@ impl Subresource {
         name: &'static str,
         kind: (&'static str, &'static str, &'static str),
         verbs: &'static [Verb],
-        exchange: impl Exchange,
     ) -> Subresource {
-        Subresource { name, kind: Some(kind), verbs, action: Action::Exchange(Arc::new(exchange)) }
+        Subresource { name, kind: Some(kind), verbs, action: Action::Exchange }
     }
 
     /// `kind` is what discovery shows: ("", "v1", "PodExecOptions").
@@ -107,8 +75,7 @@ impl Subresource {
         name: &'static str,
         kind: Option<(&'static str, &'static str, &'static str)>,
         verbs: &'static [Verb],
-        connect: impl Connect,
     ) -> Subresource {
-        Subresource { name, kind, verbs, action: Action::Connect(Arc::new(connect)) }
+        Subresource { name, kind, verbs, action: Action::Connect }
     }
 }

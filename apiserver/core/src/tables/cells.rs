@@ -1,9 +1,9 @@
 //! Cells that several kinds have.
 
+use apiserver_validation::fields::Fields;
 use serde_json::Value;
 
 use super::age;
-use crate::fields::Fields;
 use crate::registry::{Cell, Column};
 
 pub const NONE: &str = "<none>";
@@ -141,8 +141,9 @@ pub fn duration(from: &Value, to: &Value, now: i64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::json;
+
+    use super::*;
 
     #[test]
     fn selectors_read_as_the_command_line_takes_them() {

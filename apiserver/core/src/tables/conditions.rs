@@ -1,8 +1,8 @@
 //! Conditions of a row: a pod that has ended, which clients may leave out.
 
+use apiserver_validation::fields::Fields;
 use serde_json::{Value, json};
 
-use crate::fields::Fields;
 use crate::registry::Kind;
 
 pub fn of_row(kind: &Kind, object: &Value) -> Option<Value> {

@@ -1,9 +1,9 @@
 //! A table as JSON: `meta.k8s.io/v1 Table` with its columns and one row an object.
 
+use apiserver_validation::fields::Fields;
 use serde_json::{Map, Value, json};
 
 use super::{Projection, age, cells, conditions, custom, json_path};
-use crate::fields::Fields;
 use crate::registry::{Cell, Column, IncludeObject, Kind};
 
 /// The metadata of the list that the table stands for.

@@ -1,5 +1,6 @@
 //! All kinds but the pod.
 
+use apiserver_validation::fields::Fields;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use keelson_objects::network_policy::Rules;
@@ -10,7 +11,6 @@ use serde_json::Value;
 
 use super::pod::{Amounts, Pod, PodSpec, Resources, Source, Taint};
 use super::{Condition, Conditions, LabelSelector, Meta, Object, PortRef, Reference, Stored, Texts, Time};
-use crate::fields::Fields;
 
 objects! {
     /// A Deployment, or any kind that keeps up a number of pods itself.

@@ -52,15 +52,16 @@ use std::fmt::{self, Display};
 use std::ops::Deref;
 use std::sync::Arc;
 
+use apiserver_core::cache::Entry;
 use bytes::Bytes;
 use keelson_objects::selector::label::Selector;
 use keelson_objects::time;
+pub use kinds::*;
+pub use pod::*;
 use serde::{Deserialize, Deserializer};
 use serde_json::{Value, json};
 
-use crate::cache::Entry;
 use crate::objects::{Ref, Resource};
-pub use {kinds::*, pod::*};
 
 pub type Texts = BTreeMap<String, String>;
 

@@ -5,16 +5,17 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use apiserver_admission::assumed::Assumed;
+use apiserver_admission::quota::charge::{Purchase, charge, count, limits};
+use apiserver_core::pipeline::conform;
+use apiserver_core::registry::Kind;
+use apiserver_core::request::Request;
+use apiserver_validation::fields::{Fields, FieldsMut};
 use keelson_objects::meta;
 use keelson_objects::status::StatusError;
 use serde_json::{Value, json};
 
 use super::effects::Type;
-use crate::fields::{Fields, FieldsMut};
 use crate::objects::{ACCOUNTS, PODS, QUOTAS, Ref, group_and_kind};
-use crate::pipeline::{Request, conform};
-use crate::quota::charge::{Purchase, charge, count, limits};
-use crate::registry::Kind;
 use crate::view::{Sender, View, parsed};
 
 /// The pods of a StatefulSet all differ, so remembering each is of no use.

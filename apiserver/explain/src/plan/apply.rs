@@ -3,6 +3,9 @@
 
 use std::sync::Arc;
 
+use apiserver_core::registry::{Kind, Verb};
+use apiserver_core::request::{APPLY, Body, Request};
+use apiserver_validation::fields::{Fields, FieldsMut, is_empty, same};
 use keelson_objects::meta;
 use keelson_objects::status::StatusError;
 use serde::Deserialize;
@@ -12,10 +15,7 @@ use super::effects::Type;
 use super::workloads::{Tracked, is_workload};
 use super::world::World;
 use super::{configuration, references};
-use crate::fields::{Fields, FieldsMut, is_empty, same};
 use crate::objects::{Ref, group_and_kind};
-use crate::registry::{Kind, Verb};
-use crate::request::{APPLY, Body, Request};
 use crate::view::Sender;
 
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";

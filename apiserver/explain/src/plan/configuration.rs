@@ -1,6 +1,7 @@
 //! What follows for the pods that use a ConfigMap or a Secret when it changes or goes: a rollout where their workload asks for one,
 //! and otherwise perhaps a failure at their next start.
 
+use apiserver_validation::fields::FieldsMut;
 use keelson_objects::keys::{CONFIG_HASH, CONFIG_SEEN, ROLL_ON_CONFIG_CHANGE};
 use keelson_objects::meta;
 use serde_json::Value;
@@ -8,7 +9,6 @@ use serde_json::Value;
 use super::effects::Type;
 use super::workloads::Tracked;
 use super::world::World;
-use crate::fields::FieldsMut;
 use crate::model::{Config, Object as _, Pod};
 use crate::objects::{DAEMON_SETS, DEPLOYMENTS, Ref, STATEFUL_SETS, is_leaving, listed};
 

@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
+use apiserver_core::request_info::RequestInfo;
+use apiserver_validation::fields::{Fields, FieldsMut};
 use keelson_objects::meta;
 use keelson_objects::status::StatusError;
 use keelson_objects::storage::{CLAIM_PROTECTION, VOLUME_PROTECTION, directories, loss, snapshots};
@@ -14,11 +16,9 @@ use super::losses::{report_scratch, report_snapshot, report_snapshot_data, repor
 use super::world::{End, TIMEOUT, World};
 use super::{configuration, nodes, pods, webhooks};
 use crate::advisers::Adviser;
-use crate::fields::{Fields, FieldsMut};
 use crate::objects::{
     CLAIMS, EVENTS, NAMESPACES, Ref, condition_if, group_and_kind, has_ended, listed, node_of, phase,
 };
-use crate::request_info::RequestInfo;
 use crate::view::{Sealed, Sender, View, parsed};
 
 const MAX_OBJECTS: usize = 50_000;

@@ -1,12 +1,12 @@
 //! Reports the data that goes with a claim, a snapshot or a pod.
 
+use apiserver_validation::fields::Fields;
 use keelson_objects::meta;
 use keelson_objects::storage::{kept, sized, snapshots};
 use serde_json::Value;
 
 use super::effects::Type;
 use super::world::World;
-use crate::fields::Fields;
 use crate::model::non_empty;
 use crate::objects::{CLAIMS, Ref, VOLUMES, listed};
 use crate::view::Lookup;

@@ -18,18 +18,18 @@ mod webhooks;
 mod workloads;
 mod world;
 
+use apiserver_core::caller::Caller;
 use apiserver_core::turns::Turns;
 use bytes::Bytes;
-use keelson_objects::schema::{Limits, parse_json};
+use effects::Effect;
+use keelson_formats::json::{Limits, parse_json};
 use keelson_objects::status::StatusError;
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
+use world::World;
 
 use super::Explain;
 use super::view::{self, View};
-use crate::caller::Caller;
-use effects::Effect;
-use world::World;
 
 const MAX_OBJECTS: usize = 1000;
 

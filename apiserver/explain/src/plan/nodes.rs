@@ -2,6 +2,10 @@
 
 use std::collections::{HashMap, HashSet};
 
+use apiserver_core::registry::Verb;
+use apiserver_core::request::{Body, Request};
+use apiserver_core::request_info::RequestInfo;
+use apiserver_validation::fields::{Fields, FieldsMut};
 use keelson_objects::selector::label;
 use keelson_objects::status::StatusError;
 use keelson_objects::{fencing, meta};
@@ -16,14 +20,10 @@ use super::workloads::owner_of;
 use super::world::{End, TIMEOUT, World};
 use super::{quorum, webhooks};
 use crate::advisers::Adviser;
-use crate::fields::{Fields, FieldsMut};
 use crate::model::{Claim, Object as _, Pod, Volume};
 use crate::objects::{
     NODES, PODS, Ref, VOLUMES, condition_if, duration, has_ended, is_leaving, is_ready, mentions, node_of,
 };
-use crate::registry::Verb;
-use crate::request::{Body, Request};
-use crate::request_info::RequestInfo;
 use crate::view::{Sender, parsed};
 
 /// Those that would have to go elsewhere. A node's pods are everybody's, so the caller has to be allowed all pods.
@@ -112,7 +112,7 @@ fn cordon(world: &World, node: &Value) -> Result<(), StatusError> {
     let mut request = Request::own(Verb::Patch, &world.view.kind(NODES)?, "", meta::name(node));
     let bytes = json!({ "spec": { "unschedulable": true } }).to_string().into();
     request.body = Body { bytes, content_type: "application/merge-patch+json".to_owned() };
-    if node.sub("spec").flag("unschedulable") == Some(true) || world.view.require(RequestInfo::of(&request)).is_err() {
+    if node.sub("spec").flag("unschedulable") == Some(true) || world.view.require(request.info()).is_err() {
         return Ok(());
     }
     world.view.dry_run(Default::default(), Sender::Caller, request).map(drop)

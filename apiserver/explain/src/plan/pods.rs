@@ -1,8 +1,8 @@
 //! What a pod needs beside a node.
 
+use apiserver_validation::fields::{Fields, FieldsMut};
 use serde_json::{Value, json};
 
-use crate::fields::{Fields, FieldsMut};
 use crate::model::Pod;
 use crate::objects::Ref;
 

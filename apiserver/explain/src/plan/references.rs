@@ -1,12 +1,12 @@
 //! What the objects of a file name, and whether that is there once all of the file is applied. The API server accepts them either way.
 
+use apiserver_validation::fields::Fields;
 use keelson_objects::meta;
 use serde_json::{Value, json};
 
 use super::admission::Rejection;
 use super::effects::Type;
 use super::world::{Provision, World};
-use crate::fields::Fields;
 use crate::model::{Object as _, Route, Service};
 use crate::objects::{GATEWAY_API, Ref, Resource, SERVICES, group_and_kind};
 use crate::view::Lookup;

@@ -1,5 +1,6 @@
 //! What the loss of a node does to volumes that have a standby.
 
+use apiserver_validation::fields::{Fields, FieldsMut};
 use keelson_objects::{meta, time};
 use keelson_volume::Summary;
 use keelson_volume::standby::{MAX_DATA_LOSS, REQUEST, max_data_loss};
@@ -7,7 +8,6 @@ use serde_json::{Value, json};
 
 use super::effects::Type;
 use super::world::World;
-use crate::fields::{Fields, FieldsMut};
 use crate::objects::{CLAIMS, NODES};
 
 /// Returns false, and reports nothing, unless the node is the volume's standby, or is its primary and a copy is left.

@@ -1,13 +1,13 @@
 //! The workloads that a plan has touched, as the controllers are shown them.
 
+use apiserver_core::cache::Entry;
+use apiserver_validation::fields::{Fields, FieldsMut};
 use keelson_objects::meta;
 use keelson_questions::controllers::Workload;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::admission::Rejection;
-use crate::cache::Entry;
-use crate::fields::{Fields, FieldsMut};
 use crate::objects::{NODES, PODS, REPLICA_SETS, Ref, group_and_kind, is_leaving, is_ready};
 use crate::view::{View, parsed};
 

@@ -11,6 +11,8 @@ mod rounds;
 use std::collections::{BTreeMap, HashSet};
 use std::time::Duration;
 
+use apiserver_validation::fields::{Fields, FieldsMut};
+pub use claims::Provision;
 use keelson_objects::status::StatusError;
 use keelson_objects::{meta, time};
 use keelson_questions::PodKey;
@@ -23,11 +25,9 @@ use super::pods;
 use super::workloads::{Tracked, owner_of};
 use crate::advisers::Adviser;
 use crate::budgets::Budgets;
-use crate::fields::{Fields, FieldsMut};
 use crate::model::{Any, Object as _};
 use crate::objects::{NODES, PODS, Ref, Resource, group_and_kind, has_ended, is_ready, node_of};
 use crate::view::{Sender, View};
-pub use claims::Provision;
 
 pub const TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_ROUNDS: usize = 2000;

@@ -1,11 +1,11 @@
 //! The state of a claim's backups, which its team may know although it comes from a PersistentVolume.
 
+use apiserver_core::cache::Entry;
+use apiserver_validation::fields::Fields;
 use keelson_backup_state::{ClaimReport, Report};
 use keelson_objects::meta;
 
 use super::Visible;
-use crate::cache::Entry;
-use crate::fields::Fields;
 use crate::objects::{NAMESPACES, VOLUMES};
 
 impl Visible {

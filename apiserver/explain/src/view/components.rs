@@ -8,7 +8,10 @@ use std::time::Duration;
 
 use apiserver_core::cache::Usage;
 use apiserver_core::observed::{Access, Observed};
+use apiserver_core::reach::agents;
+use apiserver_core::request_info::RequestInfo;
 use apiserver_history::History;
+use apiserver_storage::health::Health;
 use futures::StreamExt;
 use keelson_objects::status::StatusError;
 use keelson_questions::PodKey;
@@ -28,9 +31,6 @@ use crate::advisers::Adviser;
 use crate::model::{Pod, Time};
 use crate::objects::{NODES, PODS, Ref};
 use crate::paths::Survey;
-use crate::reach::agents;
-use crate::request_info::RequestInfo;
-use crate::storage::health::Health;
 
 const AGENT_TIMEOUT: Duration = Duration::from_secs(3);
 const STORE_TIMEOUT: Duration = Duration::from_secs(5);

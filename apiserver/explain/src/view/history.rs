@@ -4,13 +4,13 @@ use std::fmt::{self, Display};
 use std::sync::Arc;
 use std::time::Duration;
 
+use apiserver_core::caller::Parameters;
 use apiserver_history::{History, changes};
 use keelson_objects::status::StatusError;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::View;
-use crate::caller::Parameters;
 use crate::model::Time;
 use crate::objects::{Ref, Resource};
 

@@ -5,6 +5,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use apiserver_core::reach::own;
+use apiserver_core::request_info::RequestInfo;
 use apiserver_history::{History, past};
 use futures::future::join_all;
 use keelson_objects::meta;
@@ -20,8 +22,6 @@ use tokio::time::timeout;
 use super::{View, parsed};
 use crate::model::Time;
 use crate::objects::{NODES, is_ready, mentions};
-use crate::reach::own;
-use crate::request_info::RequestInfo;
 
 /// All are asked at once.
 const MAX_NODES: usize = 64;

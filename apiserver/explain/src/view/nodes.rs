@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
+use apiserver_core::reach::agents;
 use keelson_objects::meta;
 use keelson_objects::status::StatusError;
 use keelson_wire::observation::connection::Outcome;
@@ -15,7 +16,6 @@ use super::parties::{Directory, Identity, Party};
 use super::{View, Visible, parsed};
 use crate::model::Pod;
 use crate::objects::{NODES, PODS, counted, listed};
-use crate::reach::agents;
 
 /// All are asked at once.
 const MAX_NODES: usize = 64;

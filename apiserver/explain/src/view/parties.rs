@@ -6,12 +6,12 @@ use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use apiserver_core::cache::Entry;
+use apiserver_validation::fields::Fields;
 use ipnet::IpNet;
 use keelson_objects::meta;
 
 use super::{Visible, parsed};
-use crate::cache::Entry;
-use crate::fields::Fields;
 use crate::model::{Meta, Pod, Service, Stored};
 use crate::objects::{NODES, PODS, Ref, SERVICES};
 

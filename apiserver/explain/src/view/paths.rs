@@ -5,6 +5,7 @@ use std::io::ErrorKind;
 use std::time::Duration;
 
 use apiserver_core::cluster::Cluster;
+use apiserver_core::reach::{agents, servers};
 use futures::future::join_all;
 use keelson_objects::meta;
 use keelson_objects::selector::label::Selector;
@@ -17,7 +18,6 @@ use tokio::time::timeout;
 use super::{View, parsed};
 use crate::objects::{NODES, is_ready, mentions};
 use crate::paths::{self, Fault, Survey};
-use crate::reach::{agents, servers};
 
 const MAX_NODES: usize = 64;
 /// The nodes form a ring, in which each probes this many on either side. Up to nine nodes, those are all pairs.

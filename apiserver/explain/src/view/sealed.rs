@@ -5,16 +5,16 @@
 
 use std::sync::Arc;
 
+use apiserver_core::cache::Entry;
+use apiserver_core::registry::Kind;
+use apiserver_validation::fields::Fields;
 use keelson_objects::meta;
 use keelson_objects::storage::ALIASES;
 use serde_json::{Value, json};
 
 use super::{Visible, selector_of};
-use crate::cache::Entry;
-use crate::fields::Fields;
 use crate::model::{Any, Object as _};
 use crate::objects::{PODS, Resource, group_and_kind, mentions, values_after};
-use crate::registry::Kind;
 
 const METADATA: [&str; 8] =
     ["name", "namespace", "uid", "labels", "ownerReferences", "finalizers", "creationTimestamp", "deletionTimestamp"];

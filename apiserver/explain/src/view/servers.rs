@@ -3,17 +3,17 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use apiserver_core::caller::{Caller, PREFIX};
 use apiserver_core::observed::{Access, Observed};
+use apiserver_core::reach::{own, servers};
+use apiserver_core::request_info::RequestInfo;
+use apiserver_core::user::User;
 use http_body_util::{BodyExt as _, Limited};
 use keelson_objects::status::{GroupResource, StatusError};
 use keelson_process::BoxError;
 
 use super::View;
-use crate::caller::{Caller, PREFIX};
 use crate::objects::PODS;
-use crate::reach::{own, servers};
-use crate::request_info::RequestInfo;
-use crate::user::User;
 
 const TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_BYTES: usize = 16 << 20;

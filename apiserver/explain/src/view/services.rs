@@ -4,18 +4,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apiserver_admission::assumed::Assumed;
-use keelson_objects::{meta, status::StatusError, time};
+use apiserver_core::cache::converted;
+use apiserver_core::pipeline::Attributes;
+use apiserver_core::pipeline::admission::{Subject, Warnings};
+use apiserver_core::registry::{Kind, Verb};
+use apiserver_core::request::{Content, Request};
+use apiserver_core::user::User;
+use apiserver_handlers::subresources::eviction::surge;
+use apiserver_handlers::subresources::eviction::surge::Surge;
+use apiserver_validation::fields::Fields;
+use keelson_objects::status::StatusError;
+use keelson_objects::{meta, time};
 use serde_json::{Value, json};
 
 use super::View;
-use crate::cache::converted;
-use crate::fields::Fields;
 use crate::objects::PODS;
-use crate::pipeline::admission::{Subject, Warnings};
-use crate::pipeline::{Attributes, Content, Request};
-use crate::registry::{Kind, Verb};
-use crate::subresources::eviction::surge::{self, Surge};
-use crate::user::User;
 
 /// As long as a webhook may take.
 const DRY_RUN_TIMEOUT: Duration = Duration::from_secs(30);

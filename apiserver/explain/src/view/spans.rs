@@ -5,6 +5,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use apiserver_core::cache::Entry;
+use apiserver_core::caller::{Caller, PREFIX, Parameters};
+use apiserver_core::reach;
+use apiserver_core::reach::own;
+use apiserver_core::registry::Registry;
+use apiserver_core::request_info::RequestInfo;
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use keelson_objects::meta;
@@ -14,12 +20,7 @@ use keelson_process::telemetry::{SpanRecord, read_spans};
 use tokio::sync::Semaphore;
 
 use crate::Explain;
-use crate::cache::Entry;
-use crate::caller::{Caller, PREFIX, Parameters};
 use crate::objects::{Resource, SERVER_LABEL, is_ready, mentions};
-use crate::reach::{self, own};
-use crate::registry::Registry;
-use crate::request_info::RequestInfo;
 
 pub const MAX_SPANS: usize = 10_000;
 /// All are asked at once.
@@ -185,7 +186,7 @@ async fn receive(
         Ok::<_, BoxError>(serde_json::from_slice(&body)?)
     };
     let received = tokio::time::timeout(TIMEOUT, receiving).await.map_err(|_| "it does not respond")?;
-    received.map_err(|error| reach::in_words(error.as_ref()))
+    received.map_err(|error| apiserver_core::outbound::in_words(error.as_ref()))
 }
 
 /// `GET trace/spans`, by which API servers ask each other. One span more than is shown tells that there are more.

@@ -5,18 +5,18 @@ use std::collections::{BTreeSet, HashMap};
 use std::rc::Rc;
 use std::sync::Arc;
 
+use apiserver_core::cache::Entry;
+use apiserver_core::registry::{Kind, Registry};
+use apiserver_core::request_info::RequestInfo;
 use jiff::Timestamp;
 use keelson_objects::meta;
 use keelson_objects::selector::label::{Labels, Operator, Selector};
 use keelson_objects::status::StatusError;
 use serde_json::Value;
 
-use crate::cache::Entry;
 use crate::memory::Memory;
 use crate::model::{Any, Event, Meta, Object, Stored, Time, non_empty};
 use crate::objects::{EVENTS, PODS, Ref, Resource, mentions};
-use crate::registry::{Kind, Registry};
-use crate::request_info::RequestInfo;
 
 /// Only the newest events of an object are read.
 const MAX_EVENTS: usize = 100;
@@ -185,7 +185,7 @@ impl Visible {
     /// Returns every stored kind once.
     pub fn kinds(&self) -> Vec<Arc<Kind>> {
         let (kinds, mut seen) = (self.source.registry().present(), BTreeSet::new());
-        let stored = kinds.iter().filter(|kind| kind.answered_by.is_none() && kind.translation.is_none());
+        let stored = kinds.iter().filter(|kind| kind.has_own_storage());
         stored.filter(|kind| seen.insert(kind.storage_prefix.to_string())).cloned().collect()
     }
 

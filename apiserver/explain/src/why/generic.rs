@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 
 use apiserver_core::observed::{Access, Noted};
+use apiserver_core::registry::Kind;
+use apiserver_validation::fields::Fields;
 use keelson_objects::schema::{self, FieldValidation};
 
 use super::admission::denials;
 use super::prelude::*;
-use crate::fields::Fields;
-use crate::registry::Kind;
 
 /// Conditions that say by "False" that something is wrong, and those that say so by "True".
 const GOOD: [&str; 8] =

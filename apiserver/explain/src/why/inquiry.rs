@@ -6,12 +6,14 @@ use std::collections::BTreeSet;
 use std::ops::Deref;
 use std::sync::Arc;
 
+use apiserver_core::cache::Entry;
+
+use super::causes::Detail;
+use super::causes::ObjectCause::*;
 use super::causes::words::List;
-use super::causes::{Detail, ObjectCause::*};
 use super::finding::{Finding, Link, Locate, Problem};
 use super::sources::Sources;
 use super::triage;
-use crate::cache::Entry;
 use crate::model::{Any, Event, LabelSelector, Meta, Object, Pod, Service};
 use crate::objects::{PODS, Ref, Resource, mentions};
 use crate::view::{Lookup, Visible};

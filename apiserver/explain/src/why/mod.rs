@@ -34,21 +34,21 @@ mod timeline;
 mod triage;
 mod workloads;
 
+use admission::{denials, webhooks};
+use apiserver_core::caller::{Caller, Parameters};
 use apiserver_core::turns::Turns;
+use finding::{Finding, Problem};
+use inquiry::Inquiry;
 use keelson_objects::status::StatusError;
 use serde::Serialize;
+use sources::Sources;
 use tokio::runtime::Handle;
 
 use crate::Explain;
-use crate::caller::{Caller, Parameters};
 use crate::model::{Any, Meta, Object};
 use crate::objects::{GATEWAY_API, RBAC, Ref, WEBHOOKS, counted};
 use crate::view::components::{Components, Live};
 use crate::view::{self, Visible};
-use admission::{denials, webhooks};
-use finding::{Finding, Problem};
-use inquiry::Inquiry;
-use sources::Sources;
 
 const MAX_CAUSES: usize = 200;
 /// Other components are asked about the first so many causes.

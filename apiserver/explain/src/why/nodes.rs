@@ -1,14 +1,15 @@
 //! Nodes, their drains, and the store and backups of the servers.
 
 use apiserver_core::backups::{self, Backups};
+use apiserver_storage::health::Alarm;
 use keelson_objects::storage::damage::{IMAGES_DAMAGED, PODS_STALLED, VOLUMES_LOST};
 use keelson_questions::findings::Finding as Found;
-use keelson_wire::observation::{Strain, strain::Kind};
+use keelson_wire::observation::Strain;
+use keelson_wire::observation::strain::Kind;
 
 use super::prelude::*;
 use super::pressure;
 use crate::budgets::{Blocked, Budgets};
-use crate::storage::health::Alarm;
 
 /// Nodes that fall silent within so many seconds of each other have probably lost the same link or power.
 const TOGETHER: i64 = 60;

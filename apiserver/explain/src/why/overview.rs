@@ -3,6 +3,8 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
+use apiserver_core::caller::Parameters;
+use apiserver_core::request_info::RequestInfo;
 use keelson_objects::status::StatusError;
 use keelson_objects::storage::damage::DATA_LOST;
 use keelson_objects::storage::snapshots::EVERY;
@@ -10,8 +12,6 @@ use keelson_objects::storage::snapshots::EVERY;
 use super::admission::webhooks;
 use super::prelude::*;
 use super::{changes, generic, nodes, routes, terminating, workloads};
-use crate::caller::Parameters;
-use crate::request_info::RequestInfo;
 
 /// Pods that are followed. Those of one ReplicaSet or Job beyond [`SIBLINGS`] are not.
 const MAX_PODS: usize = 5000;

@@ -1,6 +1,6 @@
 //! Why a node evicts pods or has no room for them: a real shortage, or thresholds and reservations that leave too little.
 
-use keelson_objects::quantity::Quantity;
+use keelson_formats::quantity::Quantity;
 use keelson_questions::findings::Finding as Found;
 
 use super::prelude::*;

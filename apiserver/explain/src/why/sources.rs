@@ -4,13 +4,13 @@ use std::cell::{OnceCell, RefCell};
 use std::collections::{HashMap, HashSet};
 use std::rc::Rc;
 
+use apiserver_core::cache::Entry;
 use apiserver_core::observed::Observed;
 use jiff::SignedDuration;
 use keelson_corefile::Rules;
 use keelson_questions::findings::Finding;
 use keelson_wire::node::listeners_response::Listener;
 
-use crate::cache::Entry;
 use crate::model::{Config, Pod, Time};
 use crate::objects::{CONFIG_MAPS, Ref, Resource, SERVICES, values_after};
 use crate::view::components::Components;

@@ -1,7 +1,7 @@
 //! PersistentVolumeClaims and PersistentVolumes.
 
+use keelson_formats::quantity::Quantity;
 use keelson_objects::fencing::FENCE;
-use keelson_objects::quantity::Quantity;
 use keelson_objects::storage::damage::{DATA_LOST, DATA_PRESENT};
 use keelson_objects::storage::{PROVISIONED_BY, PROVISIONER, SELECTED_NODE, directories, sized};
 use keelson_volume::standby::{MAX_DATA_LOSS, REQUEST, max_data_loss};

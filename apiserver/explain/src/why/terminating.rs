@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
+use apiserver_core::registry::Kind;
 use keelson_objects::storage::{CLAIM_PROTECTION, VOLUME_PROTECTION, directories, snapshots};
 
 use super::prelude::*;
 use super::{nodes, pods, storage};
-use crate::registry::Kind;
 
 /// Seconds in which a controller that runs has removed its finalizer, and after which even a busy one has.
 const PROMPT: i64 = 5;

@@ -4,10 +4,10 @@
 
 use std::sync::LazyLock;
 
+use apiserver_core::cache::Entry;
 use memchr::memmem::Finder;
 use serde::Deserialize;
 
-use crate::cache::Entry;
 use crate::model::WorkloadStatus;
 use crate::objects::mentions;
 

@@ -4,25 +4,36 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 
-use apiserver_core::cache::Usage;
+use apiserver_core::cache::{Entry, Usage, decode};
+use apiserver_core::caller::Parameters;
 use apiserver_core::observed::{Access, Observed};
+use apiserver_core::registry::{Kind, Registry, Subresource};
+use apiserver_core::request_info::RequestInfo;
+use apiserver_core::user::User;
+use apiserver_storage::health::{Alarm, Health};
+use apiserver_validation::conditions;
+use apiserver_validation::fields::Fields;
 use jiff::{SignedDuration, Timestamp};
-use keelson_objects::{meta, status::StatusError};
+use keelson_objects::meta;
+use keelson_objects::status::StatusError;
 use keelson_questions::scheduler::Verdicts;
 use keelson_wire::node::listeners_response::Listener;
-use keelson_wire::observation::{self as wire, connection::Outcome, examine_response::Container, response::Reason};
+use keelson_wire::observation::connection::Outcome;
+use keelson_wire::observation::examine_response::Container;
+use keelson_wire::observation::response::Reason;
+use keelson_wire::observation::{self as wire};
 use keelson_wire::paths::{Layer, Path};
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
-use crate::cache::{Entry, decode};
-use crate::fields::Fields;
+use crate::memory::Memory;
 use crate::model::{Any, Object, Pod, Time};
 use crate::objects::{Ref, Resource};
-use crate::registry::{Kind, Registry, Subresource};
-use crate::storage::health::{Alarm, Health};
-use crate::view::{Source, Visible, components::Components, history::Change, machines::Findings, nodes};
-use crate::{caller::Parameters, conditions, memory::Memory, paths, request_info::RequestInfo, user::User, why};
+use crate::view::components::Components;
+use crate::view::history::Change;
+use crate::view::machines::Findings;
+use crate::view::{Source, Visible, nodes};
+use crate::{paths, why};
 
 const NOW: Timestamp = Timestamp::constant(2_000_000_000, 0);
 

@@ -1,13 +1,13 @@
 //! Validates the rules of a CustomResourceDefinition: that they are not empty, that their types fit, and what they can cost.
 
+use apiserver_validation::fields::Fields;
+use apiserver_validation::{Errors, Path};
 use keelson_objects::structural::{ListType, Schema as Structural};
 use serde_json::Value;
 
 use super::declare::{Declared, MAX_REQUEST_BYTES, declare};
 use super::rule::{REASONS, Rule};
 use super::{element, field, field_path};
-use crate::fields::Fields;
-use crate::validation::{Errors, Path};
 
 const RULES: &str = "x-kubernetes-validations";
 /// What one rule may cost at all its nodes, and what all rules of a schema may cost together.

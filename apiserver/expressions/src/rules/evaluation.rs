@@ -1,13 +1,14 @@
 //! Evaluates the rules of an object's kind on it.
 
+use apiserver_validation::Path;
 use keelson_cel::{Error, RUNTIME_BUDGET, Scope, Value};
 use keelson_objects::field::{ErrorKind, FieldError};
 use keelson_objects::structural::Schema as Structural;
 use serde_json::Value as Json;
 
+use super::declare::declare;
 use super::rule::{Reason, Rule};
-use super::{Node, Rules, compile, declare::declare};
-use crate::validation::Path;
+use super::{Node, Rules, compile};
 
 const EXHAUSTED: &str = "running out of cost budget, no further validation rules will be run";
 /// What the error of a run that cost too much begins with.

@@ -1,11 +1,11 @@
 //! One rule, compiled.
 
+use apiserver_validation::fields::Fields;
 use keelson_cel::{Environment, Program, Schema, Type};
 use keelson_objects::structural::Schema as Structural;
 use serde_json::Value;
 
 use super::field_path;
-use crate::fields::Fields;
 
 /// The nodes of `self` and `oldSelf` among the variables.
 const OLD_SELF: u32 = 1;

@@ -1,8 +1,8 @@
+use apiserver_validation::{Errors, Path};
 use keelson_objects::structural::Schema as Structural;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::validation::{Errors, Path};
 
 /// A kind whose spec has these properties and rules.
 fn schema(properties: Value, rules: Value) -> Value {

@@ -1,7 +1,11 @@
 //! A request in JSON to an extension API server, in somebody's name.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
+use std::time::Duration;
 
+use apiserver_core::cluster::Cluster;
+use apiserver_core::request::Body;
+use apiserver_core::user::User;
 use bytes::Bytes;
 use http::{Method, Request, Response, header};
 use http_body_util::{BodyExt, Limited};
@@ -10,11 +14,8 @@ use keelson_objects::status::{Status, StatusError};
 use serde_json::Value;
 use url::Url;
 
-use super::{identity, remote::Remote};
-use crate::cluster::Cluster;
-use crate::reach::{self, Destination};
-use crate::request::Body;
-use crate::user::User;
+use super::identity;
+use super::remote::Remote;
 
 const MAX_RESPONSE_BYTES: usize = 64 << 20;
 
@@ -53,7 +54,8 @@ impl Question {
 
     /// The response as it begins, or why there is none.
     pub(super) async fn send(&self, cluster: &Cluster, remote: &Remote) -> Result<Response<Incoming>, String> {
-        let destination = Destination::of_service(cluster, &remote.namespace, &remote.service, remote.port).await;
+        let destination =
+            apiserver_core::reach::endpoint_of_service(cluster, &remote.namespace, &remote.service, remote.port).await;
         let uri = destination.map_err(|error| error.to_string())?.uri(&self.url[url::Position::BeforePath..]);
         let content_type = if self.body.content_type.is_empty() { "application/json" } else { &self.body.content_type };
         let mut request = Request::builder()
@@ -65,10 +67,11 @@ impl Question {
         for (name, value) in identity::headers(&self.user) {
             request = request.header(name, value);
         }
-        let request = request.body(reach::body(self.body.bytes.clone())).map_err(|error| error.to_string())?;
+        let request =
+            request.body(apiserver_core::outbound::body(self.body.bytes.clone())).map_err(|error| error.to_string())?;
         let client = remote.client(cluster)?;
         let response = tokio::time::timeout(self.timeout, client.send(request)).await;
-        response.map_err(|_| "context deadline exceeded")?.map_err(|error| reach::in_words(&error))
+        response.map_err(|_| "context deadline exceeded")?.map_err(|error| apiserver_core::outbound::in_words(&error))
     }
 
     /// The beginning of a good response. Any other is an error.
@@ -82,7 +85,7 @@ impl Question {
         Err(match serde_json::from_slice::<Status>(&page).map(StatusError::from) {
             Ok(error) if error.code() >= 400 => error,
             // Also for a bare 404: that an object is gone, only who speaks the API can say.
-            _ => StatusError::service_unavailable(reach::complaint(code, &page)),
+            _ => StatusError::service_unavailable(apiserver_core::outbound::complaint(code, &page)),
         })
     }
 

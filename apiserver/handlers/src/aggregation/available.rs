@@ -1,11 +1,11 @@
 //! Asking an extension API server whether it responds.
 
+use apiserver_core::cluster::Cluster;
 use futures::future::select_ok;
 
 use super::ask::Question;
 use super::facts::{Verdict, known};
 use super::remote::Remote;
-use crate::cluster::Cluster;
 
 /// Questions at once, which may reach different endpoints; one good response is enough.
 const QUESTIONS: usize = 5;

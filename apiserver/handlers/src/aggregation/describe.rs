@@ -2,15 +2,16 @@
 
 use std::collections::BTreeMap;
 
+use apiserver_core::cluster::Cluster;
+use apiserver_core::registry::Extension;
+use apiserver_validation::fields::{Fields, FieldsMut};
 use bytes::Bytes;
 use keelson_objects::status::StatusError;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-use super::{ask::Question, remote::Remote};
-use crate::cluster::Cluster;
-use crate::fields::{Fields, FieldsMut};
-use crate::registry::Extension;
+use super::ask::Question;
+use super::remote::Remote;
 
 /// What is known of a server that does not respond.
 pub fn silent(remote: &Remote) -> Extension {

@@ -1,11 +1,11 @@
 //! What the cluster's own data say of an extension API server, before anybody asks it.
 
+use apiserver_core::cluster::Cluster;
+use apiserver_validation::fields::Fields;
 use keelson_objects::selector::label::Labels;
 use serde_json::Value;
 
 use super::remote::Remote;
-use crate::cluster::Cluster;
-use crate::fields::Fields;
 
 /// A condition `Available`: its status, reason and message.
 #[derive(Debug, Clone, PartialEq, Eq)]

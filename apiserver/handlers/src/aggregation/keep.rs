@@ -5,19 +5,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apiserver_core::certificates::bundle;
-use futures::{StreamExt, future::select_all, stream::FuturesUnordered};
-use keelson_objects::{status::StatusError, time};
+use apiserver_core::cluster::Cluster;
+use apiserver_core::registry::Extension;
+use apiserver_core::request::Request;
+use apiserver_validation::fields::{Fields, FieldsMut};
+use futures::StreamExt;
+use futures::future::select_all;
+use futures::stream::FuturesUnordered;
+use keelson_objects::status::StatusError;
+use keelson_objects::time;
 use keelson_process::metrics::Counters;
 use serde_json::{Value, json};
-use tokio::{sync::watch::Receiver, time::Instant};
+use tokio::sync::watch::Receiver;
+use tokio::time::Instant;
 
 use super::facts::{Verdict, known};
 use super::remote::{Remote, Remotes};
 use super::{GROUP, RESOURCE, available, describe, local, trust};
-use crate::cluster::Cluster;
-use crate::fields::{Fields, FieldsMut};
-use crate::registry::Extension;
-use crate::request::Request;
 
 /// Upstream's interval: a server may stop responding without a change in the cluster.
 const ASK_EVERY: Duration = Duration::from_secs(30);

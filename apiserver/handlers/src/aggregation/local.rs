@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use apiserver_core::cluster::Cluster;
+use apiserver_core::registry::Verb;
+use apiserver_core::request::Request;
+use apiserver_validation::fields::Fields;
 use keelson_objects::status::StatusError;
 use serde_json::{Value, json};
 
 use super::{GROUP, RESOURCE};
-use crate::cluster::Cluster;
-use crate::fields::Fields;
-use crate::registry::Verb;
-use crate::request::Request;
 
 const MANAGED: &str = "kube-aggregator.kubernetes.io/automanaged";
 /// The order of groups in discovery: upstream's numbers.

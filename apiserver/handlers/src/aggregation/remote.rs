@@ -1,16 +1,18 @@
 //! APIServices that name a Service, as requests need them.
 
-use std::{collections::HashMap, sync::Arc};
+use std::collections::HashMap;
+use std::sync::Arc;
 
-use base64::{Engine, prelude::BASE64_STANDARD};
+use apiserver_core::cache::{Derived, Snapshot};
+use apiserver_core::cluster::Cluster;
+use apiserver_core::outbound::{Access, Client};
+use apiserver_validation::fields::Fields;
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
 use keelson_process::identity::{TlsFiles, Trust};
 use serde_json::Value;
 
 use super::{GROUP, RESOURCE};
-use crate::cache::{Derived, Snapshot};
-use crate::cluster::Cluster;
-use crate::fields::Fields;
-use crate::reach::{Access, Client};
 
 const HTTPS: u16 = 443;
 
@@ -75,7 +77,7 @@ impl Remote {
     /// A client that shows who this server is, so that the other believes what it says of users.
     pub fn client(&self, cluster: &Cluster) -> Result<Client, String> {
         let own = cluster.settings().proxy_client.as_ref().map(TlsFiles::load).transpose();
-        cluster.reach().client(cluster, &self.access, own.map_err(|error| error.to_string())?.as_ref())
+        apiserver_core::reach::client(cluster, &self.access, own.map_err(|error| error.to_string())?.as_ref(), None)
     }
 }
 

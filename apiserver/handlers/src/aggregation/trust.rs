@@ -1,15 +1,15 @@
 //! What extension API servers believe: the ConfigMap from which they learn the CAs of clients and of the front proxy.
 
 use apiserver_core::certificates::bundle;
+use apiserver_core::cluster::Cluster;
+use apiserver_core::registry::Verb;
+use apiserver_core::request::Request;
+use apiserver_core::settings::Trusted;
+use apiserver_validation::fields::{Fields, FieldsMut};
 use keelson_objects::status::StatusError;
 use serde_json::{Value, json};
 
 use super::identity;
-use crate::cluster::Cluster;
-use crate::fields::{Fields, FieldsMut};
-use crate::registry::Verb;
-use crate::request::Request;
-use crate::settings::Trusted;
 
 const NAMESPACE: &str = bundle::CONFIG_MAP.0;
 const NAME: &str = bundle::CONFIG_MAP.1;

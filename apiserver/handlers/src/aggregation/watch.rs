@@ -1,21 +1,18 @@
 //! A watch on an extension API server, for the cluster's own components.
 
-use futures::{
-    StreamExt, TryStreamExt,
-    stream::{self, BoxStream},
-};
+use apiserver_core::cluster::Cluster;
+use apiserver_validation::fields::{Fields, FieldsMut};
+use futures::stream::{self, BoxStream};
+use futures::{StreamExt, TryStreamExt};
 use http_body_util::BodyExt;
-use keelson_objects::{meta, status::StatusError};
+use keelson_objects::meta;
+use keelson_objects::status::StatusError;
 use serde_json::{Value, json};
-use tokio_util::{
-    codec::{FramedRead, LinesCodec},
-    io::StreamReader,
-};
+use tokio_util::codec::{FramedRead, LinesCodec};
+use tokio_util::io::StreamReader;
 
 use super::ask::{Question, unreached};
 use super::remote::Remote;
-use crate::cluster::Cluster;
-use crate::fields::{Fields, FieldsMut};
 
 const MAX_EVENT_BYTES: usize = 16 << 20;
 

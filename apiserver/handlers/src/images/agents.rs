@@ -2,6 +2,9 @@
 
 use std::time::Duration;
 
+use apiserver_core::cluster::Cluster;
+use apiserver_core::outbound::Destination;
+use apiserver_core::reach;
 use apiserver_validation::conditions::is_ready;
 use bytes::Bytes;
 use http::StatusCode;
@@ -14,9 +17,6 @@ use keelson_process::BoxError;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
-
-use crate::cluster::Cluster;
-use crate::reach::{self, Destination};
 
 /// For a call that moves no blob.
 pub const SHORT_TIMEOUT: Duration = Duration::from_secs(6);
@@ -74,8 +74,11 @@ async fn exchange(cluster: &Cluster, node: &str, route: &Route, body: Bytes) -> 
     let object = cluster.cached("", "nodes", "", node).ok_or("there is no such node")?.value()?;
     let (host, port) = reach::agents::agent_address(&object).ok_or("it has no address")?;
     let uri = Destination::Host { host: host.to_owned(), port }.uri(&route.path())?;
-    let (client, request) =
-        (reach::own::agent_client(cluster, node, host)?, http::Request::post(uri).body(reach::body(body))?);
-    let (head, reply) = client.send(request).await.map_err(|error| reach::in_words(&error))?.into_parts();
+    let (client, request) = (
+        reach::own::agent_client(cluster, node, host)?,
+        http::Request::post(uri).body(apiserver_core::outbound::body(body))?,
+    );
+    let (head, reply) =
+        client.send(request).await.map_err(|error| apiserver_core::outbound::in_words(&error))?.into_parts();
     Ok((head.status, Limited::new(reply, CHUNK_BYTES as usize).collect().await?.to_bytes()))
 }

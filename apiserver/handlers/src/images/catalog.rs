@@ -1,15 +1,14 @@
 //! Reads and writes the catalog's ConfigMap.
 
+use apiserver_core::cluster::Cluster;
+use apiserver_core::registry::Verb;
+use apiserver_core::request::Request;
+use apiserver_validation::fields::Fields;
 use keelson_images::catalog::{KEY, NAME, NAMESPACE};
 use keelson_images::{Catalog, Scope};
 use keelson_objects::meta;
 use keelson_objects::status::StatusError;
 use serde_json::{Value, json};
-
-use crate::cluster::Cluster;
-use crate::fields::Fields;
-use crate::registry::Verb;
-use crate::request::Request;
 
 const RESOURCE: &str = "configmaps";
 

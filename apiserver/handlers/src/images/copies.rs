@@ -3,7 +3,9 @@
 use std::collections::{HashMap, HashSet};
 use std::time::{Duration, Instant};
 
-use futures::{FutureExt as _, StreamExt as _, future::BoxFuture, stream};
+use apiserver_core::cluster::Cluster;
+use futures::future::BoxFuture;
+use futures::{FutureExt as _, StreamExt as _, stream};
 use keelson_images::catalog::Content;
 use keelson_images::protocol::{Hold, Route};
 use keelson_images::sites::Ready;
@@ -12,7 +14,6 @@ use keelson_objects::status::StatusError;
 
 use super::agents::{self, LONG_TIMEOUT, MAX_CANDIDATES, SHORT_TIMEOUT};
 use super::catalog;
-use crate::cluster::Cluster;
 
 /// How soon a change of the ready nodes is noticed, and how soon the loss of a holder's files.
 const POLL_PERIOD: Duration = Duration::from_secs(10);

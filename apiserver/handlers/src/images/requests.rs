@@ -1,6 +1,8 @@
 //! The requests of `keelson images`. A push is one `Begin`, a `Write` for each chunk of the missing blobs, and one `Commit`.
 
 use apiserver_core::caller::{Caller, Parameters};
+use apiserver_core::cluster::Cluster;
+use apiserver_core::request_info::RequestInfo;
 use bytes::Bytes;
 use futures::future::LocalBoxFuture;
 use keelson_images::catalog::Content;
@@ -11,8 +13,6 @@ use serde_json::json;
 
 use super::agents::{self, LONG_TIMEOUT, MAX_CANDIDATES, SHORT_TIMEOUT};
 use super::{catalog, copies};
-use crate::cluster::Cluster;
-use crate::request_info::RequestInfo;
 
 const GROUP: &str = "keelson.dev";
 const RESOURCE: &str = "images";

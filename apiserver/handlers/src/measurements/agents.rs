@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use apiserver_core::cluster::Cluster;
 use futures::{StreamExt, stream};
 use jiff::Timestamp;
 use keelson_objects::status::StatusError;
@@ -11,9 +12,6 @@ use keelson_wire::node::node_client::NodeClient;
 use keelson_wire::node::{MeasureRequest, Measurement};
 use tokio::sync::Mutex;
 use tonic::transport::Channel;
-
-use crate::cluster::Cluster;
-use crate::streams;
 
 /// Agents that are asked at once for one request.
 const CONCURRENT: usize = 64;
@@ -68,7 +66,7 @@ impl Agents {
                 return Ok(reading);
             }
             Some(old) => old.client,
-            None => streams::agent(cluster, node).await?,
+            None => apiserver_core::reach::agents::agent(cluster, node).await?,
         };
         let response =
             client.measure(MeasureRequest {}).await.map_err(|status| StatusError::internal(status.message()))?;

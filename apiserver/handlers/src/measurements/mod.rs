@@ -7,40 +7,27 @@ mod agents;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use agents::{Agents, Reading};
+use apiserver_core::cache::{Entry, Listing, Selection, decode};
+use apiserver_core::cluster::Cluster;
+use apiserver_core::handler::Exchange;
+use apiserver_core::registry::{Kind, Verb};
+use apiserver_core::request::{Content, Reply, Request};
+use apiserver_validation::fields::Fields;
 use async_trait::async_trait;
 use bytes::Bytes;
-use keelson_objects::quantity::{Format, Quantity};
-use keelson_objects::{status::StatusError, time};
+use keelson_formats::quantity::{Format, Quantity};
+use keelson_objects::status::StatusError;
+use keelson_objects::time;
 use keelson_wire::node::{Usage, measurement};
 use serde_json::{Value, json};
 
-use crate::cache::{Entry, Listing, Selection, decode};
-use crate::cluster::Cluster;
-use crate::fields::Fields;
-use crate::registry::{Exchange, Kind, Verb};
-use crate::request::{Content, Reply, Request};
-use agents::{Agents, Reading};
+pub(crate) const GROUP: &str = "metrics.k8s.io";
 
-const GROUP: &str = "metrics.k8s.io";
-
-pub fn kinds() -> Vec<Kind> {
+/// Returns the handlers of NodeMetrics and of PodMetrics, which share the agents' readings.
+pub(crate) fn handlers() -> [Box<dyn Exchange>; 2] {
     let agents = Arc::new(Agents::default());
-    let mut kinds = Vec::new();
-    for version in ["v1", "v1beta1"] {
-        let nodes = Kind::new(GROUP, version, "NodeMetrics", "nodes").cluster_scoped();
-        let pods = Kind::new(GROUP, version, "PodMetrics", "pods");
-        for (kind, shown, prefix) in [
-            (nodes, of_node as Shown, "/registry/metrics.k8s.io/nodes/"),
-            (pods, of_pod, "/registry/metrics.k8s.io/pods/"),
-        ] {
-            kinds.push(
-                kind.storage_prefix(prefix)
-                    .answered_by(Measure { agents: agents.clone(), shown })
-                    .verbs(Verb::GET_LIST),
-            );
-        }
-    }
-    kinds
+    [of_node as Shown, of_pod].map(|shown| Box::new(Measure { agents: agents.clone(), shown }) as _)
 }
 
 /// What a reading says of an object, without metadata; None if it says nothing.

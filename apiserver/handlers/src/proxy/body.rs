@@ -1,14 +1,13 @@
 //! A request's body on its way to the next server. It is read on the thread of its connection.
 
+use apiserver_core::connection::Payload;
+use apiserver_core::outbound::Body;
 use futures::StreamExt;
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-
-use crate::connection::Payload;
-use crate::reach::Body;
 
 /// Pieces under way; then the sender waits.
 const PIECES: usize = 8;

@@ -1,5 +1,9 @@
 //! One request handed on, and its response handed back.
 
+use apiserver_core::connection::{HttpRequest, Payload};
+use apiserver_core::outbound::{Client, Destination};
+use apiserver_core::response;
+use apiserver_core::response::{Body, Build, Response};
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use http::{HeaderValue, Method, Request, StatusCode, header};
@@ -9,10 +13,8 @@ use hyper_util::rt::TokioIo;
 use keelson_objects::status::StatusError;
 use tokio_util::io::ReaderStream;
 
-use super::{body, headers, links::Location};
-use crate::connection::{HttpRequest, Payload};
-use crate::reach::{self, Client, Destination};
-use crate::response::{self, Body, Build, Response};
+use super::links::Location;
+use super::{body, headers};
 use crate::streams::websocket;
 
 /// A page up to this size has its links mended.
@@ -55,13 +57,16 @@ pub async fn forward(http: &HttpRequest, payload: Payload, target: Target) -> Re
     let mut rest = Some(payload);
     let body = match rest.take_if(|_| http.has_body && !is_upgrade) {
         Some(payload) => body::onward(payload),
-        None => reach::body(Bytes::new()),
+        None => apiserver_core::outbound::body(Bytes::new()),
     };
     let uri = target.destination.uri(&target.path).map_err(|error| StatusError::bad_request(error.to_string()))?;
     let mut request = Request::new(body);
     (*request.method_mut(), *request.uri_mut(), *request.headers_mut()) = (http.method.clone(), uri, onward);
     let response = target.client.send(request).await.map_err(|error| {
-        StatusError::service_unavailable(format!("error trying to reach service: {}", reach::in_words(&error)))
+        StatusError::service_unavailable(format!(
+            "error trying to reach service: {}",
+            apiserver_core::outbound::in_words(&error)
+        ))
     })?;
     if response.status() == StatusCode::SWITCHING_PROTOCOLS {
         return upgrade(response, rest).await;

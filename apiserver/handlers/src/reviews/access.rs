@@ -2,22 +2,21 @@
 
 use std::sync::Arc;
 
+use apiserver_core::authorization::{Outcome, Verdict};
+use apiserver_core::cluster::Cluster;
+use apiserver_core::handler::Exchange;
+use apiserver_core::request::{Reply, Request};
+use apiserver_core::request_info::RequestInfo;
+use apiserver_core::user::User;
+use apiserver_validation::fields::{Fields, FieldsMut};
+use apiserver_validation::{Errors, Path};
 use async_trait::async_trait;
-use keelson_objects::{field::FieldError, status::StatusError};
+use keelson_objects::field::FieldError;
+use keelson_objects::status::StatusError;
 use serde_json::{Value, json};
 
 use super::selectors::{self, Selectors};
 use super::{respond, validated};
-use crate::{
-    authorization::{Outcome, Verdict},
-    cluster::Cluster,
-    fields::{Fields, FieldsMut},
-    registry::Exchange,
-    request::{Reply, Request},
-    request_info::RequestInfo,
-    user::User,
-    validation::{Errors, Path},
-};
 
 /// Whose rights may be asked for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

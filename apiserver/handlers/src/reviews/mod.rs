@@ -7,34 +7,24 @@ mod selectors;
 mod token;
 mod user;
 
-use keelson_objects::{field::FieldError, status::StatusError};
-use serde_json::Value;
-
-use crate::{
-    registry::Kind,
-    request::{Reply, Request},
-};
 use access::{ReviewAccess, Whose};
+use apiserver_core::handler::{Exchange, Route};
+use apiserver_core::request::{Reply, Request};
+use keelson_objects::field::FieldError;
+use keelson_objects::status::StatusError;
+use serde_json::Value;
 
 const AUTHENTICATION: &str = "authentication.k8s.io";
 const AUTHORIZATION: &str = "authorization.k8s.io";
 
-pub fn kinds() -> Vec<Kind> {
-    let authentication = |kind, resource| Kind::new(AUTHENTICATION, "v1", kind, resource).cluster_scoped();
-    let authorization = |kind, resource| Kind::new(AUTHORIZATION, "v1", kind, resource);
-    vec![
-        authentication("SelfSubjectReview", "selfsubjectreviews").answered_by(user::ReviewSelf),
-        authentication("TokenReview", "tokenreviews").answered_by(token::ReviewToken),
-        authorization("LocalSubjectAccessReview", "localsubjectaccessreviews").answered_by(ReviewAccess(Whose::Local)),
-        authorization("SelfSubjectAccessReview", "selfsubjectaccessreviews")
-            .cluster_scoped()
-            .answered_by(ReviewAccess(Whose::Own)),
-        authorization("SelfSubjectRulesReview", "selfsubjectrulesreviews")
-            .cluster_scoped()
-            .answered_by(rules::ReviewRules),
-        authorization("SubjectAccessReview", "subjectaccessreviews")
-            .cluster_scoped()
-            .answered_by(revoked::UnlessRevoked(ReviewAccess(Whose::Anybodys))),
+pub(crate) fn routes() -> [Route<dyn Exchange>; 6] {
+    [
+        (AUTHENTICATION, "selfsubjectreviews", Box::new(user::ReviewSelf)),
+        (AUTHENTICATION, "tokenreviews", Box::new(token::ReviewToken)),
+        (AUTHORIZATION, "localsubjectaccessreviews", Box::new(ReviewAccess(Whose::Local))),
+        (AUTHORIZATION, "selfsubjectaccessreviews", Box::new(ReviewAccess(Whose::Own))),
+        (AUTHORIZATION, "selfsubjectrulesreviews", Box::new(rules::ReviewRules)),
+        (AUTHORIZATION, "subjectaccessreviews", Box::new(revoked::UnlessRevoked(ReviewAccess(Whose::Anybodys)))),
     ]
 }
 

@@ -1,17 +1,15 @@
 //! SelfSubjectRulesReview: what may I do in this namespace? (`kubectl auth can-i --list`)
 
+use apiserver_core::authorization::Rule;
+use apiserver_core::cluster::Cluster;
+use apiserver_core::handler::Exchange;
+use apiserver_core::request::{Reply, Request};
+use apiserver_validation::fields::Fields;
 use async_trait::async_trait;
 use keelson_objects::status::StatusError;
 use serde_json::{Value, json};
 
 use super::respond;
-use crate::{
-    authorization::Rule,
-    cluster::Cluster,
-    fields::Fields,
-    registry::Exchange,
-    request::{Reply, Request},
-};
 
 pub(super) struct ReviewRules;
 

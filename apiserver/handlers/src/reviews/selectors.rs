@@ -1,11 +1,10 @@
 //! The field and label selectors of a SubjectAccessReview (KEP-4601), as the text that a request would carry.
 
+use apiserver_validation::fields::Fields;
+use apiserver_validation::{Errors, Path};
 use keelson_objects::field;
 use keelson_objects::selector::{field as by_field, label};
 use serde_json::Value;
-
-use crate::fields::Fields;
-use crate::validation::{Errors, Path};
 
 /// Requirements that cannot be parsed are left out, which asks for more rights and never for fewer.
 pub(super) struct Selectors {

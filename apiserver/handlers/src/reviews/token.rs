@@ -1,17 +1,15 @@
 //! TokenReview: whose token is this? Webhooks and other servers ask it of tokens that they were shown.
 
+use apiserver_core::cluster::Cluster;
+use apiserver_core::handler::Exchange;
+use apiserver_core::request::{Reply, Request};
+use apiserver_validation::fields::Fields;
 use async_trait::async_trait;
 use keelson_objects::status::StatusError;
 use serde_json::{Value, json};
 
-use super::{respond, user::information};
-use crate::{
-    authentication::Sources,
-    cluster::Cluster,
-    fields::Fields,
-    registry::Exchange,
-    request::{Reply, Request},
-};
+use super::respond;
+use super::user::information;
 
 pub(super) struct ReviewToken;
 
@@ -28,7 +26,7 @@ impl Exchange for ReviewToken {
             _ => spec.strings("audiences").map(str::to_owned).collect(),
         };
         let shared = cluster.0.shared();
-        let status = match shared.authenticator.review_token(token, &wanted, Sources::of(shared)).await {
+        let status = match shared.authenticator.review_token(token, &wanted, shared.authentication_sources()).await {
             Ok((user, audiences)) => {
                 json!({ "authenticated": true, "user": information(&user), "audiences": audiences })
             }

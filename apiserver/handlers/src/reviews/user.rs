@@ -1,16 +1,14 @@
 //! SelfSubjectReview: who am I? (`kubectl auth whoami`)
 
+use apiserver_core::cluster::Cluster;
+use apiserver_core::handler::Exchange;
+use apiserver_core::request::{Reply, Request};
+use apiserver_core::user::User;
 use async_trait::async_trait;
 use keelson_objects::status::StatusError;
 use serde_json::{Map, Value, json};
 
 use super::respond;
-use crate::{
-    cluster::Cluster,
-    registry::Exchange,
-    request::{Reply, Request},
-    user::User,
-};
 
 pub(super) struct ReviewSelf;
 

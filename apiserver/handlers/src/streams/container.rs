@@ -1,9 +1,8 @@
 //! Which container of a pod a stream is with.
 
+use apiserver_validation::fields::Fields;
 use keelson_objects::status::StatusError;
 use serde_json::Value;
-
-use crate::fields::Fields;
 
 /// The asked container, or the only one.
 pub fn choose(pod: &Value, asked: &str) -> Result<String, StatusError> {
@@ -37,8 +36,9 @@ pub fn choose(pod: &Value, asked: &str) -> Result<String, StatusError> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::json;
+
+    use super::*;
 
     #[test]
     fn the_container_is_chosen_or_asked_for() {

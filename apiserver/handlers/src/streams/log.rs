@@ -1,5 +1,14 @@
 //! pods/log: a container's output as plain text, on request as it comes, and over a WebSocket for who asks for one.
 
+use apiserver_core::cluster::Cluster;
+use apiserver_core::connection::{HttpRequest, Payload};
+use apiserver_core::handler::Connect;
+use apiserver_core::reach::agents;
+use apiserver_core::request::Request;
+use apiserver_core::response;
+use apiserver_core::response::{Build, Response};
+use apiserver_validation::fields::Fields;
+use apiserver_validation::{Errors, Path};
 use async_trait::async_trait;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -12,14 +21,6 @@ use keelson_wire::node::{LogChunk, LogsRequest};
 use super::messages::Content;
 use super::query::Query;
 use super::{container, target, websocket};
-use crate::cluster::Cluster;
-use crate::connection::{HttpRequest, Payload};
-use crate::fields::Fields;
-use crate::reach::agents;
-use crate::registry::Connect;
-use crate::request::Request;
-use crate::response::{self, Build, Response};
-use crate::validation::{Errors, Path};
 
 /// As in k8s.io/apimachinery's `wsstream`: the log's bytes, or text messages in base64.
 const PROTOCOLS: &[&str] = &["binary.k8s.io", "base64.binary.k8s.io", ""];

@@ -22,8 +22,6 @@ pub use portforward::PortForward;
 pub use remote::{Attach, Exec};
 pub use spdy::is_wanted as wants_spdy;
 
-pub use crate::reach::agents::{agent, agent_address, node_name};
-
 /// The subresources of a pod that take over their connection.
 pub const SESSIONS: [&str; 3] = ["attach", "exec", "portforward"];
 

@@ -5,6 +5,13 @@
 
 use std::collections::VecDeque;
 
+use apiserver_core::cluster::Cluster;
+use apiserver_core::connection::{HttpRequest, Payload};
+use apiserver_core::handler::Connect;
+use apiserver_core::reach::agents;
+use apiserver_core::request::Request;
+use apiserver_core::response::Response;
+use apiserver_validation::fields::Fields;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::LocalBoxStream;
@@ -21,15 +28,7 @@ use super::forwarder::{Action, Forwarder};
 use super::link::Link;
 use super::messages::Content;
 use super::query::Query;
-use super::spdy;
-use super::{IN_FLIGHT, target, websocket};
-use crate::cluster::Cluster;
-use crate::connection::{HttpRequest, Payload};
-use crate::fields::Fields;
-use crate::reach::agents;
-use crate::registry::Connect;
-use crate::request::Request;
-use crate::response::Response;
+use super::{IN_FLIGHT, spdy, target, websocket};
 
 const TUNNEL: &str = "SPDY/3.1+portforward.k8s.io";
 const PROTOCOLS: &[&str] = &[TUNNEL, "v4.channel.k8s.io", ""];

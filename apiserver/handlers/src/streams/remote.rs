@@ -2,6 +2,13 @@
 
 use std::time::Duration;
 
+use apiserver_core::cluster::Cluster;
+use apiserver_core::connection::{HttpRequest, Payload};
+use apiserver_core::handler::Connect;
+use apiserver_core::reach::agents;
+use apiserver_core::request::Request;
+use apiserver_core::response::Response;
+use apiserver_validation::fields::Fields;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::{self, LocalBoxStream};
@@ -21,13 +28,6 @@ use super::messages::Content;
 use super::query::Query;
 use super::session::Dialect;
 use super::{IN_FLIGHT, container, session, spdy, target, websocket};
-use crate::cluster::Cluster;
-use crate::connection::{HttpRequest, Payload};
-use crate::fields::Fields;
-use crate::reach::agents;
-use crate::registry::Connect;
-use crate::request::Request;
-use crate::response::Response;
 
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(600);
 

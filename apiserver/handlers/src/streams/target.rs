@@ -1,11 +1,10 @@
 //! The pod that a stream is with, and where its node's agent listens.
 
+use apiserver_core::cluster::Cluster;
+use apiserver_core::request::Request;
+use apiserver_validation::fields::is_empty;
 use keelson_objects::status::{GroupResource, StatusError};
 use serde_json::Value;
-
-use crate::cluster::Cluster;
-use crate::fields::is_empty;
-use crate::request::Request;
 
 /// The pod as it is now.
 pub async fn pod(cluster: &Cluster, request: &Request) -> Result<Value, StatusError> {

@@ -1,5 +1,8 @@
 //! WebSocket handshakes with Kubernetes' subprotocols.
 
+use apiserver_core::connection::{HttpRequest, Payload};
+use apiserver_core::response;
+use apiserver_core::response::{Build, Response};
 use async_trait::async_trait;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -13,8 +16,6 @@ use tungstenite::protocol::frame::{CloseFrame, Frame};
 
 use super::link::{Gone, Link, Output};
 use super::messages::{Content, Error, Message, Reader};
-use crate::connection::{HttpRequest, Payload};
-use crate::response::{self, Build, Response};
 
 /// A token takes the place of a subprotocol where a client, such as a browser, can set no headers; it is in base64url.
 const BEARER: &str = "base64url.bearer.authorization.k8s.io.";

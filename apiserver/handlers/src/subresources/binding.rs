@@ -1,15 +1,13 @@
 //! pods/binding: a pod gets its node, once.
 
+use apiserver_core::cluster::Cluster;
+use apiserver_core::handler::Exchange;
+use apiserver_core::request::{Reply, Request};
+use apiserver_validation::fields::{Fields, FieldsMut};
+use apiserver_validation::{Errors, Path, conditions, meta, names};
 use async_trait::async_trait;
 use keelson_objects::status::{GroupResource, StatusError};
 use serde_json::{Value, json};
-
-use crate::cluster::Cluster;
-use crate::conditions;
-use crate::fields::{Fields, FieldsMut};
-use crate::registry::Exchange;
-use crate::request::{Reply, Request};
-use crate::validation::{Errors, Path, meta, names};
 
 pub struct Bind;
 
@@ -85,6 +83,19 @@ fn set_scheduled(pod: &mut Value, now: &str) {
         scheduled["observedGeneration"] = generation.into();
     }
     conditions::set(pod.object("status"), scheduled, now);
+}
+
+/// Serves `bindings`, the older form of `pods/binding`, in which the body names the pod.
+pub struct BindNamed;
+
+#[async_trait]
+impl Exchange for BindNamed {
+    async fn exchange(&self, cluster: &Cluster, request: &Request, binding: Value) -> Result<Reply, StatusError> {
+        let kind = cluster.registry().served_resource("", "pods").ok_or_else(StatusError::no_such_resource)?;
+        let name = keelson_objects::meta::name(&binding).to_owned();
+        Bind.exchange(cluster, &Request { kind, name, subresource: "binding".to_owned(), ..request.clone() }, binding)
+            .await
+    }
 }
 
 #[cfg(test)]

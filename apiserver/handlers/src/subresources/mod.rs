@@ -4,9 +4,8 @@ pub mod binding;
 pub mod eviction;
 pub mod token;
 
+use apiserver_core::request::Reply;
 use keelson_objects::status::Status;
-
-use crate::request::Reply;
 
 /// 201 with a Status: what was asked is done, and there is nothing to show.
 fn created() -> Reply {

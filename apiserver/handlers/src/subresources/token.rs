@@ -1,17 +1,16 @@
 //! serviceaccounts/token: TokenRequest (KEP-1205), a token for an account that ends by itself, or with the pod, secret
 //! or node that it is bound to.
 
+use apiserver_core::authentication::requester::{CLAIM, Requester};
+use apiserver_core::cluster::Cluster;
+use apiserver_core::handler::Exchange;
+use apiserver_core::request::{Reply, Request};
+use apiserver_validation::fields::{Fields, FieldsMut};
+use apiserver_validation::{Errors, Path};
 use async_trait::async_trait;
 use keelson_objects::status::{GroupResource, StatusError};
 use keelson_objects::time;
 use serde_json::{Map, Value, json};
-
-use crate::authentication::requester::{CLAIM, Requester};
-use crate::cluster::Cluster;
-use crate::fields::{Fields, FieldsMut};
-use crate::registry::Exchange;
-use crate::request::{Reply, Request};
-use crate::validation::{Errors, Path};
 
 const DEFAULT_SECONDS: i64 = 60 * 60;
 const MIN_SECONDS: i64 = 10 * 60;

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
+use apiserver_storage::author::Author;
 use prost::Message as _;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use super::*;
-use crate::storage::author::Author;
 
 type State = BTreeMap<Vec<u8>, (i64, Vec<u8>)>;
 

@@ -1,9 +1,8 @@
 //! Groups of Kubernetes itself: who defines an API in one says that it was approved, or that it was not.
 
+use apiserver_validation::fields::Fields;
+use apiserver_validation::{Errors, Path};
 use serde_json::Value;
-
-use crate::fields::Fields;
-use crate::validation::{Errors, Path};
 
 const ANNOTATION: &str = "api-approved.kubernetes.io";
 const SEE: &str = "see https://github.com/kubernetes/enhancements/pull/1111";

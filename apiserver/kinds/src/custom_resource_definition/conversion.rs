@@ -1,10 +1,9 @@
 //! Rules of how objects get from one version to another.
 
+use apiserver_validation::fields::Fields;
+use apiserver_validation::{Errors, Path, webhooks};
 use keelson_objects::names::dns1035_label;
 use serde_json::Value;
-
-use crate::fields::Fields;
-use crate::validation::{Errors, Path, webhooks};
 
 /// Versions of ConversionReview that this server speaks.
 const REVIEWS: &[&str] = &["v1", "v1beta1"];

@@ -1,11 +1,10 @@
 //! A default must be what an object could have there.
 
+use apiserver_expressions::rules::evaluate_default;
+use apiserver_validation::fields::Fields;
+use apiserver_validation::{Errors, Path};
 use keelson_objects::structural::Schema;
 use serde_json::Value;
-
-use crate::expressions::rules::evaluate_default;
-use crate::fields::Fields;
-use crate::validation::{Errors, Path};
 
 /// `schema` is structural.
 pub fn check(schema: &Value, path: &Path, errors: &mut Errors) {

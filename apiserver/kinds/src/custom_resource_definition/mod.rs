@@ -10,14 +10,14 @@ mod structural;
 mod tests;
 mod version;
 
-use keelson_objects::{field::FieldError, meta, structural as model};
+use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy, Subresource};
+use apiserver_core::tables::cells;
+pub use apiserver_validation::conditions::condition;
+use apiserver_validation::fields::{Fields, FieldsMut};
+use apiserver_validation::{Errors, Path};
+use keelson_objects::field::FieldError;
+use keelson_objects::{meta, structural as model};
 use serde_json::{Value, json};
-
-pub use crate::conditions::condition;
-use crate::fields::{Fields, FieldsMut};
-use crate::registry::{Cell, Column, Context, Kind, Strategy, Subresource};
-use crate::tables::cells;
-use crate::validation::{Errors, Path};
 
 pub const GROUP: &str = "apiextensions.k8s.io";
 pub const RESOURCE: &str = "customresourcedefinitions";

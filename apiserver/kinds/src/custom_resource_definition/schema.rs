@@ -1,9 +1,8 @@
 //! Which parts of OpenAPI a schema may use, and what its extensions need.
 
+use apiserver_validation::fields::Fields;
+use apiserver_validation::{Errors, Path};
 use serde_json::Value;
-
-use crate::fields::Fields;
-use crate::validation::{Errors, Path};
 
 const TYPES: &[&str] = &["array", "boolean", "integer", "number", "object", "string"];
 /// Members that hold a list of schemas, and those that hold schemas by name.

@@ -3,13 +3,13 @@
 //! Upstream validates a form in which what all versions have in common stands once, so errors about it name `spec.validation` and
 //! its sisters, which no client has written.
 
+use apiserver_expressions::rules;
+use apiserver_validation::fields::{Fields, same};
+use apiserver_validation::{Errors, Path};
 use keelson_objects::names::{dns1035_label, dns1123_subdomain};
 use serde_json::Value;
 
 use super::{conversion, defaults, schema, structural, version};
-use crate::expressions::rules;
-use crate::fields::{Fields, same};
-use crate::validation::{Errors, Path};
 
 pub fn check(spec: &Value, errors: &mut Errors) {
     let path = Path::root("spec");

@@ -1,11 +1,11 @@
 //! Whether a schema is structural: every value has one place where its type is said, and all else only validates values (KEP-1111).
 
+use apiserver_validation::fields::Fields;
+use apiserver_validation::{Errors, Path};
 use keelson_objects::go_regex;
 use serde_json::{Value, json};
 
 use super::schema::LISTS;
-use crate::fields::Fields;
-use crate::validation::{Errors, Path};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Level {

@@ -1,10 +1,9 @@
 //! Rules of what a version brings beside its schema: subresources, columns, selectable fields and a warning.
 
+use apiserver_validation::fields::Fields;
+use apiserver_validation::{Errors, Path};
 use keelson_objects::structural::{Additional, Schema, Type};
 use serde_json::Value;
-
-use crate::fields::Fields;
-use crate::validation::{Errors, Path};
 
 type Check = fn(&Value, &Path, &mut Errors);
 

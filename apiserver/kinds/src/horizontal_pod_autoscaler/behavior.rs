@@ -1,9 +1,8 @@
 //! How fast it may scale, up and down.
 
+use apiserver_validation::fields::{Fields, FieldsMut};
+use apiserver_validation::{Errors, Path, non_negative_quantity, quantity_of};
 use serde_json::{Value, json};
-
-use crate::fields::{Fields, FieldsMut};
-use crate::validation::{Errors, Path, non_negative_quantity, quantity_of};
 
 const MAX_PERIOD: i64 = 1800;
 const MAX_WINDOW: i64 = 3600;

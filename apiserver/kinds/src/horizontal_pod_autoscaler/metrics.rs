@@ -1,10 +1,9 @@
 //! What it goes by: metrics, each from a source of its own type.
 
+use apiserver_core::tables::cells;
+use apiserver_validation::fields::Fields;
+use apiserver_validation::{Errors, Path, names, quantity_of, references};
 use serde_json::Value;
-
-use crate::fields::Fields;
-use crate::tables::cells;
-use crate::validation::{Errors, Path, names, quantity_of, references};
 
 /// Types with the field of each, in the order in which upstream looks at them.
 const SOURCES: [(&str, &str); 5] = [
@@ -159,8 +158,9 @@ fn one(metric: &Value, status: &Value) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::json;
+
+    use super::*;
 
     #[test]
     fn a_metric_has_the_source_of_its_type_and_no_other() {

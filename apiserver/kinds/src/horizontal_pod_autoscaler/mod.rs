@@ -3,13 +3,12 @@
 mod behavior;
 mod metrics;
 
+use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy, Subresource};
+use apiserver_core::tables::cells;
+use apiserver_validation::fields::{Fields, FieldsMut};
+use apiserver_validation::{Errors, Path, references};
 use keelson_objects::field::FieldError;
 use serde_json::{Value, json};
-
-use crate::fields::{Fields, FieldsMut};
-use crate::registry::{Cell, Column, Context, Kind, Strategy, Subresource};
-use crate::tables::cells;
-use crate::validation::{Errors, Path, references};
 
 pub fn kind() -> Kind {
     of_version("v2").with_generation().strategy(ScalerStrategy)

@@ -1,10 +1,9 @@
 //! What `kubectl get jobs` shows.
 
+use apiserver_core::registry::{Cell, Column};
+use apiserver_core::tables::cells;
+use apiserver_validation::fields::Fields;
 use serde_json::Value;
-
-use crate::fields::Fields;
-use crate::registry::{Cell, Column};
-use crate::tables::cells;
 
 pub fn columns() -> Vec<Column> {
     let column = |name, description, read| Column::new(name, "string", description, Cell::Read(read));
@@ -56,8 +55,9 @@ fn completions(job: &Value) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::json;
+
+    use super::*;
 
     #[test]
     fn a_job_tells_how_far_it_is() {

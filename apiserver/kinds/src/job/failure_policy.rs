@@ -2,10 +2,9 @@
 
 use std::collections::HashSet;
 
+use apiserver_validation::fields::Fields;
+use apiserver_validation::{Errors, Path, names};
 use serde_json::Value;
-
-use crate::fields::Fields;
-use crate::validation::{Errors, Path, names};
 
 const RULES: usize = 20;
 const EXIT_CODES: usize = 255;

@@ -9,13 +9,13 @@ mod status;
 mod success_policy;
 mod update;
 
+use apiserver_core::registry::{Context, DeleteOptions, Kind, Strategy, Subresource};
+use apiserver_validation::fields::{Fields, FieldsMut};
+use apiserver_validation::{Errors, Path, names};
 use keelson_objects::field::FieldError;
 use serde_json::{Value, json};
 
 use super::pod::{defaults, template};
-use crate::fields::{Fields, FieldsMut};
-use crate::registry::{Context, DeleteOptions, Kind, Strategy, Subresource};
-use crate::validation::{Errors, Path, names};
 
 const BACKOFF_LIMIT: i64 = 6;
 /// Indexes and parallelism above which the lists of a status grow too long.

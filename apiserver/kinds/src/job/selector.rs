@@ -1,9 +1,8 @@
 //! How a Job finds its pods: by labels that nobody else's pods have, unless its maker chose others.
 
+use apiserver_validation::fields::{Fields, FieldsMut};
+use apiserver_validation::{Errors, Path, selectors};
 use serde_json::Value;
-
-use crate::fields::{Fields, FieldsMut};
-use crate::validation::{Errors, Path, selectors};
 
 /// Each under its old name too, which pods and selectors of users rely on.
 const NAME_LABELS: [&str; 2] = ["job-name", "batch.kubernetes.io/job-name"];

@@ -1,11 +1,11 @@
 //! The rules of a Job's spec, which hold for a CronJob's template too.
 
+use apiserver_validation::fields::Fields;
+use apiserver_validation::{Errors, Path, names};
 use serde_json::Value;
 
 use super::{failure_policy, is_indexed, success_policy};
-use crate::fields::Fields;
 use crate::pod::template;
-use crate::validation::{Errors, Path, names};
 
 const MAX_PARALLEL: i64 = 100_000;
 const MAX_FAILED_INDEXES: i64 = 100_000;

@@ -4,13 +4,13 @@
 
 use std::collections::HashSet;
 
+use apiserver_validation::fields::{Fields, same};
+use apiserver_validation::{Errors, Path};
 use keelson_objects::time;
 use serde_json::Value;
 
 use super::columns::has_condition;
 use super::{indexes, is_indexed};
-use crate::fields::{Fields, same};
-use crate::validation::{Errors, Path};
 
 /// Conditions that cannot both be true.
 const CONTRADICTIONS: &[(&str, &str)] = &[

@@ -1,10 +1,10 @@
 //! Which indexes are enough for a Job to succeed (KEP-3998).
 
+use apiserver_validation::fields::Fields;
+use apiserver_validation::{Errors, Path};
 use serde_json::Value;
 
 use super::{indexes, is_indexed};
-use crate::fields::Fields;
-use crate::validation::{Errors, Path};
 
 const RULES: usize = 20;
 const INDEXES: usize = 64 * 1024;

@@ -1,11 +1,11 @@
 //! What may change of a Job: how many pods at a time, and its template as long as it waits.
 
+use apiserver_validation::fields::{Fields, FieldsMut};
+use apiserver_validation::{Errors, Path};
 use serde_json::Value;
 
 use super::columns::has_condition;
 use super::is_indexed;
-use crate::fields::{Fields, FieldsMut};
-use crate::validation::{Errors, Path};
 
 const FIXED: &[&str] =
     &["selector", "completionMode", "podFailurePolicy", "backoffLimitPerIndex", "managedBy", "successPolicy"];

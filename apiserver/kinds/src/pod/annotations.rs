@@ -1,10 +1,9 @@
 //! Annotations that mean something to a pod.
 
+use apiserver_validation::fields::Fields;
+pub use apiserver_validation::pods::{MIRROR, is_mirror};
+use apiserver_validation::{Errors, Path};
 use serde_json::Value;
-
-use crate::fields::Fields;
-pub use crate::pods::{MIRROR, is_mirror};
-use crate::validation::{Errors, Path};
 
 pub const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
 /// From before tolerations were a field.

@@ -1,10 +1,9 @@
 //! The annotation that named a container's AppArmor profile before there was a field (KEP-24). Charts still set it, and
 //! nodes read only the field.
 
+use apiserver_validation::fields::{Fields, FieldsMut};
 use keelson_objects::meta;
 use serde_json::{Value, json};
-
-use crate::fields::{Fields, FieldsMut};
 
 pub const FIELD: &str = "appArmorProfile";
 pub const STATE: &str = "deprecated since v1.30";

@@ -1,11 +1,11 @@
 //! What `kubectl get pods` shows: above all one word for what a pod is doing.
 
+use apiserver_core::registry::{Cell, Column};
+use apiserver_core::tables::{age, cells};
+use apiserver_validation::fields::Fields;
 use serde_json::Value;
 
 use super::containers::is_sidecar;
-use crate::fields::Fields;
-use crate::registry::{Cell, Column};
-use crate::tables::{age, cells};
 
 pub fn columns() -> Vec<Column> {
     vec![
@@ -216,8 +216,9 @@ fn end_reason(terminated: &Value) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::json;
+
+    use super::*;
 
     fn row(pod: &Value) -> (String, String, String) {
         let summary = Summary::of(pod);

@@ -2,12 +2,12 @@
 
 use std::collections::HashSet;
 
+use apiserver_validation::fields::Fields;
+use apiserver_validation::{Errors, Path, names, ports};
 use serde_json::Value;
 
 use super::volumes::Volumes;
 use super::{env, mounts, probes, resources, security};
-use crate::fields::Fields;
-use crate::validation::{Errors, Path, names, ports};
 
 /// What a container's rules need to know of its pod.
 pub struct PodFacts<'a> {

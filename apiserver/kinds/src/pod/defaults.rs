@@ -1,8 +1,7 @@
 //! Defaults of a pod's spec that depend on other fields. What is always the same comes from the schema.
 
+use apiserver_validation::fields::{Fields, FieldsMut};
 use serde_json::{Value, json};
-
-use crate::fields::{Fields, FieldsMut};
 
 /// For a pod itself: what a template leaves open until a pod is made from it.
 pub fn of_pod(pod: &mut Value) {

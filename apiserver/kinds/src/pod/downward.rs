@@ -1,9 +1,8 @@
 //! References of the downward API: fields of the pod, and resources of its containers.
 
+use apiserver_validation::fields::Fields;
+use apiserver_validation::{Errors, Path, names, quantity_of};
 use serde_json::Value;
-
-use crate::fields::Fields;
-use crate::validation::{Errors, Path, names, quantity_of};
 
 /// What an environment variable may be taken from; sorted, as the error lists them.
 pub const ENV_FIELDS: &[&str] = &[

@@ -1,11 +1,11 @@
 //! The rules of a container's environment.
 
+use apiserver_validation::fields::Fields;
+use apiserver_validation::{Errors, Path, files, names};
 use serde_json::Value;
 
 use super::downward;
 use super::volumes::Volumes;
-use crate::fields::Fields;
-use crate::validation::{Errors, Path, files, names};
 
 const TOO_MANY_SOURCES: &str = "may not have more than one field specified at a time";
 

@@ -1,13 +1,13 @@
 //! pods/ephemeralcontainers: containers that somebody adds to a running pod to look for a fault in it. None is changed or taken
 //! away again.
 
+use apiserver_core::registry::{Context, Variant};
+use apiserver_validation::fields::{Fields, FieldsMut, same};
+use apiserver_validation::{Errors, Path};
 use keelson_objects::field::FieldError;
 use serde_json::Value;
 
 use super::{annotations, strategy};
-use crate::fields::{Fields, FieldsMut, same};
-use crate::registry::{Context, Variant};
-use crate::validation::{Errors, Path};
 
 const LIST: &str = "ephemeralContainers";
 
@@ -57,9 +57,10 @@ pub(super) fn unowned(old: &Value) -> Value {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
     use crate::pod::defaults;
-    use serde_json::json;
 
     fn pod(containers: Value) -> Value {
         let mut pod = json!({"metadata": {"name": "web"}, "spec": {

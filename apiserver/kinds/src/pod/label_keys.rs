@@ -1,9 +1,8 @@
 //! `matchLabelKeys` and `mismatchLabelKeys` (KEP-3633, KEP-3243): keys whose values the pod's own labels give. They are
 //! resolved once, at creation, into the label selector beside them, so that the scheduler sees plain selectors.
 
+use apiserver_validation::fields::{Fields, FieldsMut};
 use serde_json::{Value, json};
-
-use crate::fields::{Fields, FieldsMut};
 
 const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
 const PREFERRED: &str = "preferredDuringSchedulingIgnoredDuringExecution";

@@ -29,12 +29,9 @@ pub mod warnings;
 #[cfg(test)]
 mod tests;
 
-use crate::fields::Fields;
-pub use crate::pods::qos;
-use crate::proxy::OfPod;
-use crate::registry::{Kind, Subresource, Verb};
-use crate::streams::{Attach, Exec, Log, PortForward};
-use crate::subresources::{binding::Bind, eviction::Evict};
+use apiserver_core::registry::{Kind, Subresource, Verb};
+use apiserver_validation::fields::Fields;
+pub use apiserver_validation::pods::qos;
 
 /// kubectl opens its streams with GET (WebSocket) and older clients with POST.
 const STREAM: &[Verb] = &[Verb::Create, Verb::Get];
@@ -58,23 +55,18 @@ pub fn kind() -> Kind {
         // Upstream takes the name, and has no value for it.
         .selectable_field("status.podIPs", |_| String::new())
         .selectable_field("status.nominatedNodeName", |pod| pod.sub("status").text("nominatedNodeName").to_owned())
-        .subresource(Subresource::connect("attach", Some(("", "v1", "PodAttachOptions")), STREAM, Attach))
-        .subresource(Subresource::exchange("binding", ("", "v1", "Binding"), Verb::CREATE, Bind))
-        .subresource(Subresource::exchange("eviction", ("policy", "v1", "Eviction"), Verb::CREATE, Evict))
+        .subresource(Subresource::connect("attach", Some(("", "v1", "PodAttachOptions")), STREAM))
+        .subresource(Subresource::exchange("binding", ("", "v1", "Binding"), Verb::CREATE))
+        .subresource(Subresource::exchange("eviction", ("policy", "v1", "Eviction"), Verb::CREATE))
         .subresource(Subresource::variant(
             "ephemeralcontainers",
             Verb::GET_PATCH_UPDATE,
             ephemeral::EphemeralContainers,
         ))
-        .subresource(Subresource::connect("exec", Some(("", "v1", "PodExecOptions")), STREAM, Exec))
-        .subresource(Subresource::connect("log", None, Verb::GET, Log))
-        .subresource(Subresource::connect(
-            "portforward",
-            Some(("", "v1", "PodPortForwardOptions")),
-            STREAM,
-            PortForward,
-        ))
-        .subresource(Subresource::connect("proxy", Some(("", "v1", "PodProxyOptions")), Verb::PROXY, OfPod))
+        .subresource(Subresource::connect("exec", Some(("", "v1", "PodExecOptions")), STREAM))
+        .subresource(Subresource::connect("log", None, Verb::GET))
+        .subresource(Subresource::connect("portforward", Some(("", "v1", "PodPortForwardOptions")), STREAM))
+        .subresource(Subresource::connect("proxy", Some(("", "v1", "PodProxyOptions")), Verb::PROXY))
         .subresource(Subresource::variant("resize", Verb::GET_PATCH_UPDATE, resize::Resize))
         .subresource(Subresource::status())
         .strategy(strategy::PodStrategy)

@@ -2,12 +2,12 @@
 
 use std::collections::HashSet;
 
+use apiserver_validation::fields::Fields;
+use apiserver_validation::lists::texts;
+use apiserver_validation::{Errors, Path, files};
 use serde_json::Value;
 
 use super::volumes::Volumes;
-use crate::fields::Fields;
-use crate::validation::lists::texts;
-use crate::validation::{Errors, Path, files};
 
 pub fn validate_mounts(container: &Value, volumes: &Volumes, path: &Path, errors: &mut Errors) {
     let [device_names, device_paths] =

@@ -2,11 +2,11 @@
 //!
 //! No node here runs Windows, but charts carry such workloads beside the others, and they must be validated as upstream validates them.
 
+use apiserver_validation::fields::Fields;
+use apiserver_validation::{Errors, Path, names};
 use serde_json::Value;
 
 use super::containers::each_container;
-use crate::fields::Fields;
-use crate::validation::{Errors, Path, names};
 
 const NOT_FOR_WINDOWS: &str = "cannot be set for a windows pod";
 const LINUX_IN_SPEC: [&str; 4] = ["hostUsers", "hostPID", "hostIPC", "shareProcessNamespace"];

@@ -2,12 +2,11 @@
 
 use std::collections::{HashMap, HashSet};
 
+use apiserver_validation::fields::Fields;
+use apiserver_validation::pods::tolerations::EFFECTS;
+pub use apiserver_validation::pods::tolerations::validate_tolerations;
+use apiserver_validation::{Errors, Path, meta, names, selectors};
 use serde_json::Value;
-
-use crate::fields::Fields;
-use crate::pods::tolerations::EFFECTS;
-pub use crate::pods::tolerations::validate_tolerations;
-use crate::validation::{Errors, Path, meta, names, selectors};
 
 const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
 const PREFERRED: &str = "preferredDuringSchedulingIgnoredDuringExecution";

@@ -1,11 +1,9 @@
 //! Requests and limits of a pod as a whole, beside those of its containers (KEP-2837).
 
+use apiserver_validation::fields::{Fields, FieldsMut};
+use apiserver_validation::quantities::is_huge_pages;
+use apiserver_validation::{Errors, Path, amounts};
 use serde_json::Value;
-
-use crate::amounts;
-use crate::fields::{Fields, FieldsMut};
-use crate::validation::quantities::is_huge_pages;
-use crate::validation::{Errors, Path};
 
 /// With limits, what is not requested is what the containers request, or else the limit. For new pods only: earlier releases
 /// stored pods without that, and a pod's spec may not change.

@@ -1,9 +1,8 @@
 //! The rules of probes and lifecycle hooks.
 
+use apiserver_validation::fields::Fields;
+use apiserver_validation::{Errors, Path, names, ports};
 use serde_json::Value;
-
-use crate::fields::Fields;
-use crate::validation::{Errors, Path, names, ports};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Kind {

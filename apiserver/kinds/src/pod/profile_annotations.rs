@@ -1,10 +1,10 @@
 //! The annotations that named seccomp and AppArmor profiles before there were fields. They must agree with the fields.
 
+use apiserver_validation::fields::Fields;
+use apiserver_validation::{Errors, Path, files};
 use serde_json::Value;
 
 use super::containers::each_container;
-use crate::fields::Fields;
-use crate::validation::{Errors, Path, files};
 
 const SECCOMP_OF_POD: &str = "seccomp.security.alpha.kubernetes.io/pod";
 const SECCOMP_PREFIX: &str = "container.seccomp.security.alpha.kubernetes.io/";

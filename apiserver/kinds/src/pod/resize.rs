@@ -1,13 +1,13 @@
 //! pods/resize: what a running pod and its containers ask for changes, and nothing else (KEP-1287).
 
+use apiserver_core::registry::{Context, Variant};
+use apiserver_validation::fields::{Fields, FieldsMut, same};
+use apiserver_validation::{Errors, Path};
 use keelson_objects::field::FieldError;
 use serde_json::Value;
 
 use super::containers::is_sidecar;
 use super::{annotations, ephemeral, pod_level, qos, strategy};
-use crate::fields::{Fields, FieldsMut, same};
-use crate::registry::{Context, Variant};
-use crate::validation::{Errors, Path};
 
 const LISTS: [&str; 2] = ["containers", "initContainers"];
 const RESIZABLE: [&str; 2] = ["cpu", "memory"];
@@ -159,9 +159,10 @@ fn is_supported(pod: &Value) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
     use crate::pod::defaults;
-    use serde_json::json;
 
     fn pod(resources: Value) -> Value {
         let mut pod = json!({"metadata": {"name": "web"}, "spec": {

@@ -2,12 +2,11 @@
 
 use std::collections::HashSet;
 
-use keelson_objects::quantity::Quantity;
+use apiserver_validation::fields::Fields;
+use apiserver_validation::quantities::{is_extended, is_huge_pages, is_native, may_overcommit};
+use apiserver_validation::{Errors, Path, names, quantity_of, resource_quantity};
+use keelson_formats::quantity::Quantity;
 use serde_json::Value;
-
-use crate::fields::Fields;
-use crate::validation::quantities::{is_extended, is_huge_pages, is_native, may_overcommit};
-use crate::validation::{Errors, Path, names, quantity_of, resource_quantity};
 
 pub fn validate(resources: &Value, claim_names: &HashSet<&str>, path: &Path, errors: &mut Errors) {
     validate_amounts(resources, container_resource_name, path, errors);

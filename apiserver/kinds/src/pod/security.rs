@@ -2,10 +2,9 @@
 
 use std::collections::HashSet;
 
+use apiserver_validation::fields::Fields;
+use apiserver_validation::{Errors, Path, files, names};
 use serde_json::Value;
-
-use crate::fields::Fields;
-use crate::validation::{Errors, Path, files, names};
 
 pub fn validate_pod(context: &Value, spec: &Value, path: &Path, errors: &mut Errors) {
     for field in ["fsGroup", "runAsUser", "runAsGroup"] {

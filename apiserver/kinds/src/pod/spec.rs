@@ -2,12 +2,12 @@
 
 use std::collections::HashSet;
 
+use apiserver_validation::fields::Fields;
+use apiserver_validation::{Errors, Path, ips, meta, names};
 use serde_json::Value;
 
 use super::containers::{self, PodFacts};
 use super::{placement, pod_level, resources, security, volumes};
-use crate::fields::Fields;
-use crate::validation::{Errors, Path, ips, meta, names};
 
 /// Whose spec it is: some rules hold for pods and not for the templates that pods are made from.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -1,13 +1,13 @@
 //! What is special about writing a Pod.
 
+use apiserver_core::registry::{Context, DeleteOptions, Strategy, Termination};
+use apiserver_validation::fields::{Fields, FieldsMut};
+use apiserver_validation::{Errors, Path};
 use keelson_objects::field::FieldError;
 use serde_json::{Value, json};
 
 use super::spec::{self, SpecOf};
 use super::{annotations, app_armor, containers, defaults, label_keys, pod_level, qos, update, warnings};
-use crate::fields::{Fields, FieldsMut};
-use crate::registry::{Context, DeleteOptions, Strategy, Termination};
-use crate::validation::{Errors, Path};
 
 pub struct PodStrategy;
 

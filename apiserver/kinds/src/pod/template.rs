@@ -1,11 +1,11 @@
 //! Pod templates: what every workload kind has in its spec.
 
+use apiserver_validation::fields::Fields;
+use apiserver_validation::{Errors, Path, meta, selectors};
 use serde_json::Value;
 
 use super::spec::{self, SpecOf};
 use super::{annotations, warnings};
-use crate::fields::Fields;
-use crate::validation::{Errors, Path, meta, selectors};
 
 /// What holds for the template of every kind.
 pub fn validate(template: &Value, path: &Path, errors: &mut Errors) {

@@ -1,12 +1,11 @@
 //! Pods that are refused, and with which words.
 
+use apiserver_validation::Errors;
+use apiserver_validation::fields::Fields;
 use serde_json::{Value, json};
 
-use super::defaults;
 use super::strategy::validate_pod;
-use super::update;
-use crate::fields::Fields;
-use crate::validation::Errors;
+use super::{defaults, update};
 
 fn good() -> Value {
     let mut pod = json!({
@@ -275,8 +274,9 @@ fn an_ended_container_does_not_come_back() {
 
 #[test]
 fn grace_ends_where_nothing_runs() {
+    use apiserver_core::registry::{DeleteOptions, Strategy, Termination};
+
     use super::strategy::PodStrategy;
-    use crate::registry::{DeleteOptions, Strategy, Termination};
     let seconds = |pod: &Value, asked: Option<i64>| {
         let options = DeleteOptions { grace_period_seconds: asked, ..DeleteOptions::default() };
         match PodStrategy.termination(pod, &options) {

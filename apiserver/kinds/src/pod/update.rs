@@ -2,14 +2,13 @@
 
 use std::collections::HashSet;
 
+use apiserver_validation::fields::{Fields, FieldsMut, same};
+use apiserver_validation::lists::texts;
+use apiserver_validation::{Errors, Path, ips, names};
 use serde_json::Value;
 
-use super::annotations;
 use super::containers::is_sidecar;
-use super::placement;
-use crate::fields::{Fields, FieldsMut, same};
-use crate::validation::lists::texts;
-use crate::validation::{Errors, Path, ips, names};
+use super::{annotations, placement};
 
 const MAY_CHANGE: &str = "pod updates may not change fields other than `spec.containers[*].image`,`spec.initContainers[*].image`,`spec.activeDeadlineSeconds`,`spec.tolerations` (only additions to existing tolerations),`spec.terminationGracePeriodSeconds` (allow it to be set to 1 if it was previously negative)";
 

@@ -8,12 +8,12 @@ mod volumes;
 
 use std::collections::HashSet;
 
+use apiserver_validation::fields::Fields;
+use apiserver_validation::{Path, ips, names};
 use serde_json::Value;
 
 pub use self::placement::{node_label, node_term};
 use super::app_armor;
-use crate::fields::Fields;
-use crate::validation::{Path, ips, names};
 
 /// Annotations that did something once: the key, since when it does not, and the field that took its place.
 const DEAD_ANNOTATIONS: [(&str, &str, &str); 3] = [

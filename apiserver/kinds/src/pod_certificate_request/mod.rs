@@ -2,16 +2,18 @@
 
 mod x509;
 
-use base64::{Engine, engine::general_purpose::STANDARD};
+use apiserver_core::certificates::GROUP;
+use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy, Subresource};
+use apiserver_core::tables::age::epoch_seconds;
+use apiserver_core::tables::cells;
+use apiserver_validation::fields::{Fields, FieldsMut, same};
+use apiserver_validation::{Errors, Path, conditions, names};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use keelson_objects::field::FieldError;
 use serde_json::Value;
 
-use crate::certificates::GROUP;
-use crate::fields::{Fields, FieldsMut, same};
-use crate::registry::{Cell, Column, Context, Kind, Strategy, Subresource};
-use crate::tables::{age::epoch_seconds, cells};
-use crate::validation::{Errors, Path, names};
-use crate::{conditions, signers};
+use crate::signers;
 
 const OUTCOMES: [&str; 3] = ["Issued", "Denied", "Failed"];
 const TIMES: [&str; 3] = ["notBefore", "beginRefreshAt", "notAfter"];

@@ -5,18 +5,17 @@
 
 use std::net::IpAddr;
 
+use apiserver_core::registry::ClusterView;
+use apiserver_validation::fields::Fields;
 use ipnet::IpNet;
 use rand::RngExt;
 use serde_json::Value;
 
-use crate::cluster::Cluster;
-use crate::fields::Fields;
-
 /// Returns the server's own ranges, and then those of the ServiceCIDRs that are `wanted`. These are read only if the iterator gets there.
-pub fn ranges(cluster: &Cluster, wanted: fn(&Value) -> bool) -> impl Iterator<Item = IpNet> {
+pub fn ranges(cluster: &dyn ClusterView, wanted: fn(&Value) -> bool) -> impl Iterator<Item = IpNet> {
     let further = std::iter::once_with(move || {
-        let (all, mut found) = (cluster.snapshot("networking.k8s.io", "servicecidrs"), Vec::new());
-        let further = all.iter().flat_map(|all| all.iter()).filter(|entry| entry.name() != "kubernetes");
+        let (all, mut found) = (cluster.list("networking.k8s.io", "servicecidrs"), Vec::new());
+        let further = all.iter().filter(|entry| entry.name() != "kubernetes");
         for range in further.filter_map(|entry| entry.value().ok()).filter(wanted) {
             found.extend(range.sub("spec").strings("cidrs").filter_map(|text| text.parse::<IpNet>().ok()));
         }

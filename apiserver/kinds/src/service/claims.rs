@@ -8,16 +8,16 @@ use std::cell::LazyCell;
 use std::collections::HashSet;
 use std::net::IpAddr;
 
+use apiserver_core::registry::Context;
+use apiserver_storage::ExtraOperation;
+use apiserver_validation::fields::{Fields, FieldsMut};
+use apiserver_validation::{Errors, Path};
 use keelson_objects::field::FieldError;
 use keelson_objects::status::StatusError;
 use serde_json::{Value, json};
 
 use super::holdings::{Held, gets_node_ports, has_cluster_ip, is_headless};
 use super::{addresses, families, lifecycle, node_ports};
-use crate::fields::{Fields, FieldsMut};
-use crate::registry::Context;
-use crate::storage::ExtraOperation;
-use crate::validation::{Errors, Path};
 use crate::{ip_address, node};
 
 /// Allocates what the service lacks, claims what it did not hold before and gives up what it holds no more.
@@ -173,7 +173,7 @@ fn allocate(context: &Context<'_>, service: &mut Value, is_port_taken: impl Fn(i
 
 /// Whether somebody has the address, as far as the cache knows: the claim in the store has the last word.
 fn is_taken(context: &Context<'_>, ip: IpAddr) -> bool {
-    context.cluster.cached("networking.k8s.io", "ipaddresses", "", &ip.to_string()).is_some()
+    context.cluster.get("networking.k8s.io", "ipaddresses", "", &ip.to_string()).is_some()
 }
 
 /// Whether a cached service other than this one has the port in its bytes. Cheaper than parsing every service,
@@ -181,8 +181,7 @@ fn is_taken(context: &Context<'_>, ip: IpAddr) -> bool {
 fn is_node_port(context: &Context<'_>, name: &str, port: i64) -> bool {
     // The end of both `nodePort` and `healthCheckNodePort`.
     let needle = format!("odePort\":{port}");
-    let Some(services) = context.cluster.snapshot("", "services") else { return false };
-    services.iter().any(|entry| {
+    context.cluster.list("", "services").iter().any(|entry| {
         let is_this = entry.namespace() == context.namespace && entry.name() == name;
         !is_this && mentions(&entry.to_json(), needle.as_bytes())
     })
@@ -191,10 +190,9 @@ fn is_node_port(context: &Context<'_>, name: &str, port: i64) -> bool {
 /// The ports in the range of node ports that Services of other namespaces have at an address of a node, as load balancers or by
 /// `externalIPs`. The proxies put a node port first, so one with such a number would take their traffic.
 fn ports_at_nodes(context: &Context<'_>) -> HashSet<i64> {
-    let all = |resource| context.cluster.snapshot("", resource);
-    let (Some(services), Some(nodes)) = (all("services"), all("nodes")) else { return HashSet::new() };
+    let services = context.cluster.list("", "services");
     let of_nodes = LazyCell::new(|| {
-        let all = nodes.iter().filter_map(|entry| entry.value().ok());
+        let all = context.cluster.list("", "nodes").into_iter().filter_map(|entry| entry.value().ok());
         all.flat_map(|it| node::ip_addresses(&it)).collect::<HashSet<_>>()
     });
     let (range, mut ports) = (context.cluster.node_port_range(), HashSet::new());

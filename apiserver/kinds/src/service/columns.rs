@@ -1,10 +1,9 @@
 //! What `kubectl get services` shows.
 
+use apiserver_core::registry::{Cell, Column};
+use apiserver_core::tables::cells;
+use apiserver_validation::fields::Fields;
 use serde_json::Value;
-
-use crate::fields::Fields;
-use crate::registry::{Cell, Column};
-use crate::tables::cells;
 
 pub fn columns() -> Vec<Column> {
     let column =
@@ -65,8 +64,9 @@ fn ports(spec: &Value) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::json;
+
+    use super::*;
 
     #[test]
     fn addresses_and_ports_are_shown() {

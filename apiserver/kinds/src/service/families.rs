@@ -3,13 +3,13 @@
 use std::collections::HashSet;
 use std::net::IpAddr;
 
+use apiserver_validation::fields::{Fields, FieldsMut};
+use apiserver_validation::{Errors, Path, ips};
 use ipnet::IpNet;
 use serde_json::{Value, json};
 
 use super::holdings::{has_cluster_ip, is_headless};
 use super::lifecycle::is_headless_without_selector;
-use crate::fields::{Fields, FieldsMut};
-use crate::validation::{Errors, Path, ips};
 
 const FAMILIES: &[&str] = &["IPv4", "IPv6"];
 const POLICIES: &[&str] = &["PreferDualStack", "RequireDualStack", "SingleStack"];

@@ -2,9 +2,8 @@
 
 use std::net::IpAddr;
 
+use apiserver_validation::fields::Fields;
 use serde_json::Value;
-
-use crate::fields::Fields;
 
 /// Whether services of this type have an address in the cluster.
 pub fn has_cluster_ip(spec: &Value) -> bool {

@@ -3,10 +3,10 @@
 //! `clusterIP` and the first of `clusterIPs` are one fact in two fields, and clients write either. What the server has
 //! allocated stays when a writer leaves it out, and goes when the service's type has no use for it any more.
 
+use apiserver_validation::fields::{Fields, FieldsMut};
 use serde_json::{Value, json};
 
 use super::holdings::{gets_node_ports, has_cluster_ip, has_node_ports};
-use crate::fields::{Fields, FieldsMut};
 
 pub fn normalize_cluster_ips(service: &mut Value, old: Option<&Value>) {
     let before = old.map(|old| old.sub("spec").clone()).unwrap_or(Value::Null);

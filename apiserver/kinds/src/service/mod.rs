@@ -12,14 +12,13 @@ mod rules;
 mod update;
 mod warnings;
 
-use keelson_objects::{field::FieldError, status::StatusError};
+use apiserver_core::registry::{Context, Kind, Strategy, Subresource, Verb};
+use apiserver_storage::ExtraOperation;
+use apiserver_validation::fields::{Fields, FieldsMut};
+use apiserver_validation::{Errors, names};
+use keelson_objects::field::FieldError;
+use keelson_objects::status::StatusError;
 use serde_json::{Value, json};
-
-use crate::fields::{Fields, FieldsMut};
-use crate::proxy::OfService;
-use crate::registry::{Context, Kind, Strategy, Subresource, Verb};
-use crate::storage::ExtraOperation;
-use crate::validation::{Errors, names};
 
 pub fn kind() -> Kind {
     Kind::new("", "v1", "Service", "services")
@@ -30,7 +29,7 @@ pub fn kind() -> Kind {
         .columns(columns::columns())
         .selectable_field("spec.clusterIP", |service| service.sub("spec").text("clusterIP").to_owned())
         .selectable_field("spec.type", |service| service.sub("spec").text("type").to_owned())
-        .subresource(Subresource::connect("proxy", Some(("", "v1", "ServiceProxyOptions")), Verb::PROXY, OfService))
+        .subresource(Subresource::connect("proxy", Some(("", "v1", "ServiceProxyOptions")), Verb::PROXY))
         .subresource(Subresource::status())
         .strategy(ServiceStrategy)
 }

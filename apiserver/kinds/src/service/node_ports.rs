@@ -1,10 +1,9 @@
 //! Which port on every node a service gets.
 
+use apiserver_core::port_range::PortRange;
+pub use apiserver_core::port_range::{FIRST, LAST};
 use rand::RngExt;
 use serde_json::{Value, json};
-
-use crate::port_range::PortRange;
-pub use crate::port_range::{FIRST, LAST};
 
 /// Where claims lie in the store, each under its number.
 pub const PREFIX: &str = "/registry/ranges/servicenodeports/";

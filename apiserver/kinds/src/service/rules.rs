@@ -2,13 +2,13 @@
 
 use std::collections::HashSet;
 
+use apiserver_validation::fields::Fields;
+use apiserver_validation::{Errors, Path, ips, meta, names, ports};
 use serde_json::Value;
 
 use super::families;
 use super::holdings::is_headless;
 use super::lifecycle::needs_health_check;
-use crate::fields::Fields;
-use crate::validation::{Errors, Path, ips, meta, names, ports};
 
 const TYPES: &[&str] = &["ClusterIP", "NodePort", "LoadBalancer", "ExternalName"];
 const TRAFFIC: &[&str] = &["Cluster", "Local"];
@@ -216,8 +216,9 @@ fn validate_traffic(spec: &Value, kind: &str, path: &Path, errors: &mut Errors) 
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::json;
+
+    use super::*;
 
     fn good() -> Value {
         json!({"type": "ClusterIP", "sessionAffinity": "None", "internalTrafficPolicy": "Cluster",

@@ -2,13 +2,13 @@
 
 use std::net::IpAddr;
 
+use apiserver_validation::fields::Fields;
+use apiserver_validation::{Errors, Path, ips, names};
 use serde_json::Value;
 
 use super::families::is_reduced;
 use super::holdings::is_headless;
 use super::lifecycle::needs_health_check;
-use crate::fields::Fields;
-use crate::validation::{Errors, Path, ips, names};
 
 /// An address and a family stay once they are given, except from, to and among ExternalName.
 pub fn validate(new: &Value, old: &Value, errors: &mut Errors) {
@@ -96,8 +96,9 @@ pub fn validate_load_balancer(service: &Value, errors: &mut Errors) {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::json;
+
+    use super::*;
 
     #[test]
     fn an_address_stays() {

@@ -1,9 +1,8 @@
 //! What is allowed in a Service and yet does nothing, or not for much longer.
 
+use apiserver_validation::fields::Fields;
+use apiserver_validation::{Path, ips};
 use serde_json::Value;
-
-use crate::fields::Fields;
-use crate::validation::{Path, ips};
 
 type Applies = fn(&Value) -> bool;
 

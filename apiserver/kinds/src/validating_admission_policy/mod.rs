@@ -4,16 +4,16 @@ mod type_checking;
 
 use std::collections::HashSet;
 
+use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy, Subresource};
+use apiserver_expressions::{Compiler, Names};
+use apiserver_validation::fields::{Fields, FieldsMut, same};
+use apiserver_validation::{Errors, Path, names};
 use keelson_cel::Type;
-use keelson_objects::{field::FieldError, meta};
+use keelson_objects::field::FieldError;
+use keelson_objects::meta;
 use serde_json::Value;
 
-use super::admission_policy;
-use super::{admission_checks, policy_checks};
-use crate::expressions::{Compiler, Names};
-use crate::fields::{Fields, FieldsMut, same};
-use crate::registry::{Cell, Column, Context, Kind, Strategy, Subresource};
-use crate::validation::{Errors, Path, names};
+use super::{admission_checks, admission_policy, policy_checks};
 
 const REASONS: &[&str] = &["Forbidden", "Invalid", "RequestEntityTooLarge"];
 const MAX_ANNOTATIONS: usize = 20;

@@ -2,12 +2,11 @@
 
 use std::sync::Arc;
 
+use apiserver_core::registry::{Kind, Registry};
+use apiserver_expressions::{Compiler, Names, Variables, schema_of};
+use apiserver_validation::fields::Fields;
 use keelson_objects::meta;
 use serde_json::{Value, json};
-
-use crate::expressions::{Compiler, Names, Variables, schema_of};
-use crate::fields::Fields;
-use crate::registry::{Kind, Registry};
 
 /// No more kinds are looked at, as upstream.
 const MAX_KINDS: usize = 10;

@@ -1,7 +1,8 @@
 //! From JSON to the encoding that a client asked for.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use keelson_objects::{protobuf, status::StatusError};
+use keelson_objects::protobuf;
+use keelson_objects::status::StatusError;
 use serde_json::Value;
 
 use super::accept::Encoding;
@@ -40,7 +41,7 @@ pub(crate) fn watch_frame(kind: &str, object: &Value, encoding: Encoding) -> Res
     match encoding {
         Encoding::Json | Encoding::Yaml => {
             let object = serde_json::to_vec(object).map_err(StatusError::internal)?;
-            Ok(crate::cache::frame(kind, &object))
+            Ok(apiserver_core::cache::frame(kind, &object))
         }
         Encoding::Protobuf => Ok(protobuf_frame(kind, &value_document(object, encoding, false)?)),
     }

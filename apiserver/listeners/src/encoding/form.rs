@@ -1,14 +1,15 @@
 //! The form in which a client wants a response, and the sending of an encoded body in that form.
 
+use apiserver_core::registry::IncludeObject;
 use bytes::Bytes;
 use futures::{Stream, StreamExt as _, TryStreamExt as _, stream};
-use http::{header, response::Builder};
+use http::header;
+use http::response::Builder;
 use keelson_objects::status::StatusError;
 
 use super::accept::{Accepted, Encoding, View};
 use crate::messages::body;
 use crate::messages::message::{Body, Build, Response};
-use crate::registry::IncludeObject;
 
 /// Upstream compresses responses from this size on.
 const GZIP_FROM: usize = 128 * 1024;

@@ -5,20 +5,21 @@
 
 use std::sync::Arc;
 
+use apiserver_core::cache::Listing;
+use apiserver_core::tables::{Projection, Table};
 use apiserver_core::turns::Turns;
+use apiserver_core::user::User;
 use bytes::Bytes;
 use futures::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use http::response::Builder;
-use keelson_objects::{protobuf, status::StatusError, time};
+use keelson_objects::status::StatusError;
+use keelson_objects::{protobuf, time};
 use serde_json::Value;
 
 use super::accept::{Encoding, View};
 use super::form::{Form, send, send_chunks};
 use super::{encode, views, yaml};
-use crate::cache::Listing;
 use crate::messages::message::Response;
-use crate::tables::{Projection, Table};
-use crate::user::User;
 
 /// A list up to this size is converted in about a millisecond, on the listener's thread.
 const IN_PLACE_BYTES: usize = 64 << 10;
@@ -198,13 +199,13 @@ impl List {
 
 #[cfg(test)]
 mod tests {
+    use apiserver_core::cache::decode;
+    use apiserver_core::registry::Kind;
     use serde_json::json;
 
     use super::super::accept::Accepted;
     use super::*;
-    use crate::cache::decode;
     use crate::messages::message::{self, Body};
-    use crate::registry::Kind;
 
     fn listing(count: usize, length: usize) -> Listing {
         let kind = Arc::new(Kind::new("", "v1", "ConfigMap", "configmaps"));

@@ -2,21 +2,22 @@
 
 use std::sync::Arc;
 
+use apiserver_core::cache::Listing;
+use apiserver_core::registry::Kind;
+use apiserver_core::request::{Content, Reply};
+use apiserver_core::user::User;
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
-use http::{HeaderValue, StatusCode, header, response::Builder};
+use http::response::Builder;
+use http::{HeaderValue, StatusCode, header};
 use hyper::body::Incoming;
 use keelson_objects::status::StatusError;
 
 use super::accept::{Encoding, View};
 use super::form::{Form, send, send_chunks};
 use super::{encode, lists, views, watching};
-use crate::cache::Listing;
 use crate::messages::message::{Build, Head, Response};
 use crate::messages::{body, message, warnings};
-use crate::pipeline::{Content, Reply};
-use crate::registry::Kind;
-use crate::user::User;
 
 /// Lists up to this size go out in one piece.
 const ONE_PIECE: usize = 256 * 1024;

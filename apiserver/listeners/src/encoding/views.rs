@@ -2,13 +2,15 @@
 
 use std::sync::LazyLock;
 
-use keelson_objects::{status::StatusError, time};
+use apiserver_core::cache::Listing;
+use apiserver_core::registry::{Cell, Column, IncludeObject, Kind};
+use apiserver_core::tables;
+use apiserver_core::tables::{Projection, Table, cells};
+use keelson_objects::status::StatusError;
+use keelson_objects::time;
 use serde_json::{Value, json};
 
 use super::accept::View;
-use crate::cache::Listing;
-use crate::registry::{Cell, Column, IncludeObject, Kind};
-use crate::tables::{self, Projection, Table, cells};
 
 /// For its columns, which are the same whatever is scaled.
 static SCALE: LazyLock<Kind> = LazyLock::new(|| {

@@ -4,19 +4,20 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::task::{Poll, Waker};
 
+use apiserver_core::cache::{Listener, Listening, Step, Timer, WatchItem, WatchStream};
+use apiserver_core::registry::IncludeObject;
+use apiserver_handlers::streams::websocket;
 use bytes::{Bytes, BytesMut};
-use futures::{Stream, StreamExt, future::Either, stream};
+use futures::future::Either;
+use futures::{Stream, StreamExt, stream};
 use hyper::body::Incoming;
-use keelson_objects::{status::StatusError, time};
+use keelson_objects::status::StatusError;
+use keelson_objects::time;
 
 use super::accept::{Accepted, Encoding, View};
-use super::encode;
-use super::views;
-use crate::cache::{Listener, Listening, Step, Timer, WatchItem, WatchStream};
+use super::{encode, views};
 use crate::messages::connect;
 use crate::messages::message::{Head, Response};
-use crate::registry::IncludeObject;
-use crate::streams::websocket;
 
 /// Runs until the watch ends; dropping it ends the watch.
 pub(crate) fn frames(watch: Box<WatchStream>, accepted: Accepted, include: IncludeObject) -> impl Stream<Item = Bytes> {

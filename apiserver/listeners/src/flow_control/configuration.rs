@@ -3,6 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use apiserver_core::cache::Snapshot;
+use apiserver_core::request_info::RequestInfo;
+use apiserver_core::user::User;
 use http::header::HeaderValue;
 use keelson_objects::meta;
 use serde::Deserialize;
@@ -13,9 +16,6 @@ use super::level::Level;
 use super::matching::SchemaSpec;
 use super::metrics::{Metrics, Series};
 use super::shares::{self, Share};
-use crate::cache::Snapshot;
-use crate::request_info::RequestInfo;
-use crate::user::User;
 
 #[derive(Default)]
 pub(super) struct Configuration {

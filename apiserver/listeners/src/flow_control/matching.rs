@@ -1,9 +1,8 @@
 //! Which requests a FlowSchema is about (`k8s.io/apiserver/pkg/util/flowcontrol/rule.go`).
 
+use apiserver_core::request_info::RequestInfo;
+use apiserver_core::user::User;
 use serde::Deserialize;
-
-use crate::request_info::RequestInfo;
-use crate::user::User;
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -52,7 +51,7 @@ struct ResourceRule {
     api_groups: Vec<String>,
     resources: Vec<String>,
     cluster_scope: bool,
-    #[serde(deserialize_with = "crate::fields::null_as_empty")]
+    #[serde(deserialize_with = "apiserver_validation::fields::null_as_empty")]
     namespaces: Vec<String>,
 }
 
@@ -120,8 +119,9 @@ impl PathRule {
 
 #[cfg(test)]
 mod tests {
+    use apiserver_core::defaults::flow_control::SCHEMAS;
+
     use super::*;
-    use crate::defaults::flow_control::SCHEMAS;
 
     #[test]
     fn the_default_schemas_sort_requests_as_upstreams() {

@@ -18,24 +18,22 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
 
+use apiserver_core::cluster::Cluster;
+use apiserver_core::defaults::flow_control as defaults;
+use apiserver_core::registry::Kind;
+use apiserver_core::request_info::RequestInfo;
+use apiserver_core::user::User;
 use arc_swap::ArcSwap;
-use keelson_objects::status::StatusError;
-use prometheus_client::registry::Registry;
-
 use configuration::Configuration;
 pub(crate) use configuration::Schema;
+use keelson_objects::status::StatusError;
 pub(crate) use level::Seats;
 use matching::Method;
 use metrics::Metrics;
 pub(crate) use pacing::paced;
+use prometheus_client::registry::Registry;
 use queues::Demand;
 pub(crate) use tenants::{Held, Tenants};
-
-use crate::cluster::Cluster;
-use crate::defaults::flow_control as defaults;
-use crate::registry::Kind;
-use crate::request_info::RequestInfo;
-use crate::user::User;
 
 const GROUP: &str = "flowcontrol.apiserver.k8s.io";
 /// How often levels borrow anew, as upstream.

@@ -2,14 +2,15 @@
 
 use std::sync::Arc;
 
-use keelson_objects::{meta, status::StatusError, time};
+use apiserver_core::cluster::Cluster;
+use apiserver_core::registry::{Kind, Verb};
+use apiserver_core::request::{Body, Request};
+use apiserver_validation::fields::{Fields, FieldsMut, same};
+use keelson_objects::status::StatusError;
+use keelson_objects::{meta, time};
 use serde_json::{Value, json};
 
 use super::defaults::{self, AUTO_UPDATE};
-use crate::cluster::Cluster;
-use crate::fields::{Fields, FieldsMut, same};
-use crate::registry::{Kind, Verb};
-use crate::request::{Body, Request};
 
 /// Creates the defaults that are missing, and undoes changes that their annotation does not protect.
 pub(super) async fn ensure(cluster: &Cluster, kind: &Arc<Kind>, defaults: &[Value]) -> Result<(), StatusError> {

@@ -1,9 +1,9 @@
 //! How the server's seats are divided among the priority levels, and how levels borrow those that others leave idle.
 
+use apiserver_validation::fields::Fields;
 use serde_json::Value;
 
 use super::queues::{Queuing, Shape};
-use crate::fields::Fields;
 
 /// What a PriorityLevelConfiguration comes to beside the others.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -60,8 +60,9 @@ pub(super) fn borrow(levels: &[(Share, u32)]) -> Vec<u32> {
 
 #[cfg(test)]
 mod tests {
+    use apiserver_core::defaults::flow_control::LEVELS;
+
     use super::*;
-    use crate::defaults::flow_control::LEVELS;
 
     #[test]
     fn the_default_levels_have_upstreams_seats() {

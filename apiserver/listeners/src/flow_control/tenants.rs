@@ -9,10 +9,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 pub(super) use apiserver_core::turns::tenant_of;
+use apiserver_core::user::User;
 use keelson_objects::status::StatusError;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-
-use crate::user::User;
 
 /// A fifth of the watches that a server allows.
 const STREAM_LIMIT: usize = 10_000;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use apiserver_core::pipeline::Pipeline;
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
@@ -17,7 +18,6 @@ use tonic::transport::server::Connected;
 
 use crate::credentials::{self, Peer};
 use crate::messages::heads::PREFACE;
-use crate::pipeline::Pipeline;
 
 /// For HTTP/2's client preface. The server's pings, which find a silent client, begin only after it.
 const PREFACE_TIMEOUT: Duration = Duration::from_secs(30);

@@ -1,42 +1,41 @@
 //! A call of the gRPC port: who sends it, the [`Gate`], and then the pipeline or an extension API server. Messages carry JSON.
 
-use std::{
-    net::SocketAddr,
-    pin::{Pin, pin},
-    sync::Arc,
-    time::Duration,
-};
+use std::net::SocketAddr;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::time::Duration;
 
+use apiserver_core::audit::Origin;
+use apiserver_core::cache::{Listing, WatchItem, WatchStream};
+use apiserver_core::pipeline::BODY_LIMIT;
+use apiserver_core::query::Options;
+use apiserver_core::registry::{Derived, Verb};
+use apiserver_core::request::{Body, Content, LeaderGuard, Reply, Request};
+use apiserver_core::request_info::{RequestInfo, Target};
+use apiserver_core::user::User;
+use apiserver_core::yielding;
+use apiserver_explain::advisers;
+use apiserver_handlers::aggregation::{Remote, Remotes};
 use bytes::Bytes;
-use futures::{
-    Stream, StreamExt,
-    stream::{self, BoxStream},
-};
+use futures::stream::{self, BoxStream};
+use futures::{Stream, StreamExt};
 use keelson_objects::status::StatusError;
+use keelson_wire::api::api_server::Api;
 use keelson_wire::api::{
     CallRequest, CallResponse, Options as WireOptions, Target as WireTarget, Verb as WireVerb, WatchEvent,
-    WatchRequest, WatchResponse, api_server::Api, watch_event,
+    WatchRequest, WatchResponse, watch_event,
 };
-use tonic::{Request as Call, Response, Status, metadata::MetadataMap};
+use tonic::metadata::MetadataMap;
+use tonic::{Request as Call, Response, Status};
 
 use super::received::Received;
 use super::relay;
 use super::relay::Relay;
 use super::view::{self, View};
-use crate::aggregation::{Remote, Remotes};
-use crate::audit::Origin;
-use crate::authentication::User;
-use crate::cache::{Listing, WatchItem, WatchStream};
-use crate::credentials;
-use crate::explain::advisers;
 use crate::gate::{Gate, Load, Passage};
 use crate::messages::body;
 use crate::pages::discovery;
-use crate::pipeline::{BODY_LIMIT, Body, Content, LeaderGuard, Options, Reply, Request};
-use crate::registry::{Derived, Verb};
-use crate::request_info::{RequestInfo, Target};
-use crate::table;
-use crate::yielding;
+use crate::{credentials, table};
 
 /// Watches of one thread that are told within this time are told of the same event.
 const SAME_EVENT: Duration = Duration::from_millis(1);
@@ -182,7 +181,7 @@ impl Calls {
         if target.name.is_empty() && (is_about_one || !target.subresource.is_empty()) {
             return Err(StatusError::bad_request("resource name may not be empty"));
         }
-        Ok(target.request(caller.user.clone(), verb, kind, route.options.clone()))
+        Ok(Request::new(target, caller.user.clone(), verb, kind, route.options.clone()))
     }
 
     async fn call_target(&self, caller: &Caller, mut call: CallRequest) -> Result<CallResponse, StatusError> {

@@ -7,6 +7,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use apiserver_core::cache::Entry;
+use apiserver_core::pipeline::Pipeline;
+use apiserver_core::request_info::RequestInfo;
+use apiserver_validation::fields::Fields;
 use futures::{Stream, StreamExt};
 use keelson_process::Shutdown;
 use keelson_wire::endpoints::endpoints_server::{Endpoints, EndpointsServer};
@@ -18,11 +22,7 @@ use tokio::time::{sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::cache::Entry;
 use crate::credentials;
-use crate::fields::Fields;
-use crate::pipeline::Pipeline;
-use crate::request_info::RequestInfo;
 
 const GROUP: &str = "discovery.k8s.io";
 const SLICES: &str = "endpointslices";

@@ -7,23 +7,25 @@ pub(super) mod received;
 mod relay;
 mod view;
 
-use std::{net::SocketAddr, sync::Arc, task::Poll, time::Duration};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
 
+use accepted::Accepted;
+use apiserver_core::pipeline::{BODY_LIMIT, Pipeline};
 use calls::Calls;
-use futures::{Stream, StreamExt, future::BoxFuture};
-use keelson_process::{
-    Shutdown,
-    identity::{self, ClientAuth, TlsFiles},
-    supervised,
-};
-use keelson_wire::{api::api_server::ApiServer, endpoints::endpoints_server::EndpointsServer};
+use futures::future::BoxFuture;
+use futures::{Stream, StreamExt};
+use keelson_process::identity::{self, ClientAuth, TlsFiles};
+use keelson_process::{Shutdown, supervised};
+use keelson_wire::api::api_server::ApiServer;
+use keelson_wire::endpoints::endpoints_server::EndpointsServer;
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
 use tonic::transport::Server;
 
 use super::gate::Gate;
-use crate::pipeline::{BODY_LIMIT, Pipeline};
-use accepted::Accepted;
 
 /// Streams of one connection at once.
 const STREAMS: u32 = 10_000;

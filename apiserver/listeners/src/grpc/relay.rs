@@ -4,23 +4,27 @@
 //!
 //! With this, controllers reach every kind by one client.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
+use std::time::Duration;
 
-use futures::{StreamExt, stream::BoxStream};
+use apiserver_core::cluster::Cluster;
+use apiserver_core::query::Options;
+use apiserver_core::registry::Verb;
+use apiserver_core::request::{Body, Reply};
+use apiserver_core::request_info::Target;
+use apiserver_core::user::User;
+use apiserver_handlers::aggregation;
+use apiserver_handlers::aggregation::{Question, Remote};
+use apiserver_validation::fields::Fields;
+use futures::StreamExt;
+use futures::stream::BoxStream;
 use http::Method;
 use keelson_objects::status::StatusError;
-use keelson_wire::api::{Target as WireTarget, WatchEvent, WatchResponse, watch_event::Type};
+use keelson_wire::api::watch_event::Type;
+use keelson_wire::api::{Target as WireTarget, WatchEvent, WatchResponse};
 use serde_json::json;
 
-use crate::aggregation;
-use crate::aggregation::{Question, Remote};
-use crate::cluster::Cluster;
-use crate::fields::Fields;
 use crate::messages::path;
-use crate::pipeline::{Body, Options, Reply};
-use crate::registry::Verb;
-use crate::request_info::Target;
-use crate::user::User;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 

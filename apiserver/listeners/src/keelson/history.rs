@@ -2,11 +2,10 @@
 
 use std::sync::Arc;
 
+use apiserver_core::caller::{Caller, Parameters};
+use apiserver_history::{History, changes, deleted, forget, past, peers};
 use keelson_objects::status::StatusError;
 
-use apiserver_history::{History, changes, deleted, forget, past, peers};
-
-use crate::caller::{Caller, Parameters};
 use crate::gate::Gate;
 use crate::messages::message;
 use crate::messages::message::{Build, Head, Response, json};

@@ -1,11 +1,10 @@
 //! `GET /keelson/v1/machines`: passes an administrator's query about machines to this server's supervisor, which can reach them.
 
+use apiserver_core::caller::{Caller, Parameters};
+use apiserver_core::request_info::RequestInfo;
+use apiserver_explain::ask_supervisor;
 use keelson_objects::status::StatusError;
 use serde_json::Value;
-
-use crate::caller::{Caller, Parameters};
-use crate::explain::ask_supervisor;
-use crate::request_info::RequestInfo;
 
 pub(crate) async fn query(caller: &Caller, parameters: &Parameters) -> Result<Value, StatusError> {
     // Logs and configuration tell of all tenants, so no narrower right is enough.

@@ -8,16 +8,16 @@ pub(crate) mod past;
 
 use std::sync::Arc;
 
+use apiserver_core::caller::{Caller, Parameters};
+use apiserver_core::user::User;
 use apiserver_handlers::images::{self, Operation};
 use hyper::body::Incoming;
 use keelson_objects::status::StatusError;
 
-use super::{gate::Gate, table::Keelson};
-use crate::caller::{Caller, Parameters};
-use crate::explain;
+use super::gate::Gate;
+use super::table::Keelson;
 use crate::messages::body;
 use crate::messages::message::{Build as _, Head, Response, json, ok};
-use crate::user::User;
 
 pub(super) async fn respond(
     route: Keelson,
@@ -31,16 +31,16 @@ pub(super) async fn respond(
     caller.cluster.caught_up().await?;
     let parameters = Parameters::parse(head.query());
     match route {
-        Keelson::Trace => json(&explain::trace(&caller, &gate.explain, &parameters).await?),
-        Keelson::Spans => json(&explain::spans(&caller, &gate.explain, &parameters).await?),
-        Keelson::Why => json(&explain::why(caller, &gate.explain, &gate.runtime, parameters).await?),
-        Keelson::Flows => json(&explain::flows(caller, &gate.explain, &gate.runtime, parameters).await?),
-        Keelson::Backups => json(&explain::backups(caller, &gate.explain, &gate.runtime, parameters).await?),
-        Keelson::Observed => json(&explain::observed(&caller)?),
+        Keelson::Trace => json(&apiserver_explain::trace(&caller, &gate.explain, &parameters).await?),
+        Keelson::Spans => json(&apiserver_explain::spans(&caller, &gate.explain, &parameters).await?),
+        Keelson::Why => json(&apiserver_explain::why(caller, &gate.explain, &gate.runtime, parameters).await?),
+        Keelson::Flows => json(&apiserver_explain::flows(caller, &gate.explain, &gate.runtime, parameters).await?),
+        Keelson::Backups => json(&apiserver_explain::backups(caller, &gate.explain, &gate.runtime, parameters).await?),
+        Keelson::Observed => json(&apiserver_explain::observed(&caller)?),
         Keelson::Plan => {
             let payload = payload.ok_or_else(|| StatusError::internal("the route has no budget for a body"))?;
             let body = body::read(head, payload).await?;
-            json(&explain::plan(caller, &gate.explain, &gate.runtime, body).await?)
+            json(&apiserver_explain::plan(caller, &gate.explain, &gate.runtime, body).await?)
         }
         Keelson::History(route) => crate::keelson::history::respond(route, gate, &caller, head, &parameters).await,
         Keelson::Images(operation) => {

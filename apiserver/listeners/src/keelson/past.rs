@@ -3,17 +3,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use apiserver_core::cache::Listing;
+use apiserver_core::caller::{Caller, PREFIX};
+use apiserver_core::query::Options;
+use apiserver_core::registry::Kinds;
+use apiserver_core::request::{Content, Reply};
+use apiserver_core::user::User;
+use apiserver_history::past::Past;
 use bytes::Bytes;
 use futures::{Stream, StreamExt, stream};
 use http::Method;
 use keelson_objects::status::StatusError;
 use serde_json::json;
 
-use apiserver_history::past::Past;
-
 use super::history;
-use crate::cache::Listing;
-use crate::caller::{Caller, PREFIX};
 use crate::encoding::accept::{Encoding, View};
 use crate::encoding::form::Form;
 use crate::encoding::{encode, respond, views};
@@ -23,9 +26,6 @@ use crate::messages::message::{Body, Build, Head, Response, not_found};
 use crate::messages::path::ResourcePath;
 use crate::messages::{message, path};
 use crate::pages::discovery::Discovery;
-use crate::pipeline::{Content, Options, Reply};
-use crate::registry::Kinds;
-use crate::user::User;
 
 const MAX_WATCH_TIME: Duration = Duration::from_secs(3600);
 

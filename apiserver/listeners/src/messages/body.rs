@@ -3,8 +3,11 @@
 use std::io::Write;
 use std::time::Duration;
 
+use apiserver_core::cache::Listing;
+use apiserver_core::pipeline::BODY_LIMIT;
 use bytes::{BufMut, Bytes, BytesMut};
-use flate2::{Compression, write::GzEncoder};
+use flate2::Compression;
+use flate2::write::GzEncoder;
 use futures::{Stream, StreamExt, TryStreamExt, stream};
 use http::Version;
 use http_body_util::BodyExt;
@@ -12,8 +15,6 @@ use hyper::body::{Body, Incoming};
 use keelson_objects::status::StatusError;
 
 use super::message::Head;
-use crate::cache::Listing;
-use crate::pipeline::BODY_LIMIT;
 
 /// What is read past the limit before the client is cut off.
 const DRAINED: usize = 32 << 20;

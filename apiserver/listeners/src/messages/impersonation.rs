@@ -1,18 +1,18 @@
 //! The `Impersonate-*` headers, with which a client asks to act as another user (`kubectl --as`).
 //!
-//! Whether it may is for [`authorization::impersonation`](crate::authorization::impersonation).
+//! Whether it may is for [`authorization::impersonation`](apiserver_core::authorization::impersonation).
 
 use std::sync::Arc;
 
+use apiserver_core::authorization::impersonation;
+use apiserver_core::authorization::impersonation::Granted;
+use apiserver_core::pipeline::Pipeline;
+use apiserver_core::request_info::RequestInfo;
+use apiserver_core::user::User;
 use http::header::HeaderMap;
 use keelson_objects::status::StatusError;
 
 use super::path::decode;
-use crate::authorization::impersonation;
-use crate::authorization::impersonation::Granted;
-use crate::pipeline::Pipeline;
-use crate::request_info::RequestInfo;
-use crate::user::User;
 
 const PREFIX: &str = "impersonate-";
 const EXTRA: &str = "impersonate-extra-";

@@ -3,12 +3,12 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use apiserver_core::authentication::x509::ClientCertificate;
 pub(crate) use apiserver_core::response::*;
 use http::header::{self, AsHeaderName};
 use http::{HeaderMap, Method, Uri, Version};
 
 use super::heads::{Permit, UnderWay};
-use crate::authentication::x509::ClientCertificate;
 
 /// The other end of a connection.
 #[derive(Clone)]

@@ -2,10 +2,10 @@
 
 use std::net::IpAddr;
 
+use apiserver_core::audit::Origin;
 use http::header::{self, HeaderName, HeaderValue};
 
 use super::message::Head;
-use crate::audit::Origin;
 
 pub(crate) const AUDIT_ID: HeaderName = HeaderName::from_static("audit-id");
 /// Addresses that are taken from a request's headers.

@@ -3,10 +3,11 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
-use keelson_objects::{durations, status::StatusError};
+use apiserver_core::query::Options;
+use keelson_formats::durations;
+use keelson_objects::status::StatusError;
 
 use super::path::decode;
-use crate::pipeline::Options;
 
 /// What the query says beside the API's options.
 #[derive(Debug, Default)]

@@ -7,6 +7,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
+use apiserver_core::user::User;
 use bytes::Bytes;
 use futures::{FutureExt, Stream, StreamExt};
 use keelson_process::BoxError;
@@ -15,7 +16,6 @@ use tokio::sync::oneshot;
 use super::message::{Body, Response};
 use crate::flow_control::{Held, Tenants};
 use crate::gate::Passage;
-use crate::user::User;
 
 /// What the HTTP server may have queued before the chunk that is waited for.
 const QUEUED: usize = 32 << 10;

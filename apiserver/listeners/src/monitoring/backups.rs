@@ -3,11 +3,10 @@
 use std::collections::BTreeMap;
 
 use apiserver_core::backups::{self, Backups};
+use apiserver_core::pipeline::Pipeline;
 use jiff::Timestamp;
 use keelson_backup_state::{Report, Severity};
 use keelson_process::metrics::Gauges;
-
-use crate::pipeline::Pipeline;
 
 static LAST_BACKUP: Gauges = Gauges::new(
     "keelson_apiserver_backup_last_success_timestamp_seconds",

@@ -9,18 +9,18 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use apiserver_core::cache::Entry;
+use apiserver_core::cluster::Cluster;
+use apiserver_core::pipeline::Pipeline;
+use apiserver_core::registry::Verb;
+use apiserver_core::request::Request;
+use apiserver_validation::fields::Fields;
 use keelson_objects::keys::METRICS_PORTS;
 use keelson_objects::status::StatusError;
 use serde_json::{Value, json};
 
 use super::{Relay, selectors};
-use crate::cache::Entry;
-use crate::cluster::Cluster;
-use crate::fields::Fields;
 use crate::peers::{self, Collection};
-use crate::pipeline::Pipeline;
-use crate::registry::Verb;
-use crate::request::Request;
 
 const SERVICES: Collection = ("", "services", "kube-system");
 const SLICES: Collection = ("discovery.k8s.io", "endpointslices", "kube-system");

@@ -3,6 +3,8 @@
 use std::str::FromStr;
 use std::time::Duration;
 
+use apiserver_core::outbound::{Access, Client, Destination};
+use apiserver_core::request_info::RequestInfo;
 use clap::ArgAction;
 use http::{StatusCode, Uri};
 use http_body_util::{BodyExt as _, Limited};
@@ -13,8 +15,6 @@ use keelson_process::scraping::{self, Rejection, Target};
 
 use super::resources;
 use crate::gate::{Gate, Load, Passage};
-use crate::reach::{self, Access, Client, Destination};
-use crate::request_info::RequestInfo;
 use crate::table;
 
 const TIMEOUT: Duration = Duration::from_secs(8);
@@ -97,7 +97,7 @@ impl Relayed<'_> {
         }
         let page = tokio::time::timeout(TIMEOUT, self.fetch(path)).await.unwrap_or(Err("timed out".into()));
         page.map_err(|error| {
-            let why = reach::in_words(error.as_ref());
+            let why = apiserver_core::outbound::in_words(error.as_ref());
             (StatusCode::BAD_GATEWAY, format!("{} does not respond: {why}", self.relay.service))
         })
     }
@@ -113,7 +113,8 @@ impl Relayed<'_> {
             }
             false => Access::PLAIN,
         };
-        let request = http::Request::get(Destination::Host { host, port }.uri(path)?).body(reach::body(""))?;
+        let request =
+            http::Request::get(Destination::Host { host, port }.uri(path)?).body(apiserver_core::outbound::body(""))?;
         let response = Client::direct(&access, None)?.send(request).await?;
         if !response.status().is_success() {
             return Err(response.status().to_string().into());

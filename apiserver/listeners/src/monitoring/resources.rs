@@ -4,14 +4,14 @@
 
 use std::fmt::Write as _;
 
+use apiserver_core::cluster::Cluster;
+use apiserver_validation::amounts;
+use apiserver_validation::amounts::Amounts;
+use apiserver_validation::fields::Fields;
 use keelson_objects::meta;
 use keelson_process::BoxError;
 use serde_json::Value;
 use tokio::sync::Semaphore;
-
-use crate::amounts::{self, Amounts};
-use crate::cluster::Cluster;
-use crate::fields::Fields;
 
 pub(super) const PATH: &str = "/metrics/resources";
 /// Each metric with its help, and the list of a container's resources that it sums.

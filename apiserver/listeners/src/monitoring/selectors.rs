@@ -2,9 +2,8 @@
 //!
 //! Components are no pods here, so each such Service gets copies of the slices that list the component's metrics ports.
 
+use apiserver_validation::fields::Fields;
 use serde_json::{Value, json};
-
-use crate::fields::Fields;
 
 const SERVICE_NAME: &str = "kubernetes.io/service-name";
 /// The label of kubeadm's pods for each component. Its value is also the name of our Service. The chart asks etcd in plain HTTP,

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use apiserver_core::pipeline::Pipeline;
+use apiserver_handlers::aggregation::Remotes;
+use apiserver_storage::Store;
 use keelson_process::metrics::{Gauges, Metrics};
-use keelson_wire::etcdserverpb::{StatusRequest, maintenance_client::MaintenanceClient};
-
-use crate::aggregation::Remotes;
-use crate::pipeline::Pipeline;
-use crate::storage::Store;
+use keelson_wire::etcdserverpb::StatusRequest;
+use keelson_wire::etcdserverpb::maintenance_client::MaintenanceClient;
 
 /// Metrics are needed most when the store does not respond.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -35,7 +35,7 @@ pub fn register(metrics: &Metrics, pipeline: &Arc<Pipeline>) {
         let Some(pipeline) = pipeline.upgrade() else { return };
         OBJECTS.clear();
         let kinds = pipeline.registry.present();
-        for kind in kinds.iter().filter(|kind| kind.translation.is_none() && kind.answered_by.is_none()) {
+        for kind in kinds.iter().filter(|kind| kind.has_own_storage()) {
             let resource = format!("{}.{}", kind.resource, kind.group);
             OBJECTS.set(&[resource.trim_end_matches('.')], pipeline.cache.snapshot(kind).len() as f64);
         }

@@ -4,7 +4,10 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 
-use base64::{Engine, prelude::BASE64_STANDARD};
+use apiserver_core::registry::{Form, Kind, Kinds, Verb};
+use apiserver_handlers::aggregation::priorities;
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use http::StatusCode;
 use http::header::{self, HeaderValue};
@@ -12,10 +15,8 @@ use keelson_objects::versions::by_preference;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256, Sha512};
 
-use crate::aggregation::priorities;
 use crate::messages::message;
 use crate::messages::message::{Build, Head, Response};
-use crate::registry::{Form, Kind, Kinds, Verb};
 
 struct Document {
     body: Bytes,
@@ -224,7 +225,7 @@ fn resource_list(kinds: &Kinds, group: &Group, version: &str) -> Value {
             "verbs": verb_names(kind.shown_verbs()),
         });
         add_names(&mut resource, kind);
-        if kind.answered_by.is_none() {
+        if !kind.is_virtual {
             resource["storageVersionHash"] = storage_version_hash(kind).into();
         }
         resources.push(resource);
@@ -327,8 +328,9 @@ fn document(value: &Value) -> Document {
 
 #[cfg(test)]
 mod tests {
+    use apiserver_core::registry::Registry;
+
     use super::*;
-    use crate::registry::Registry;
 
     #[test]
     fn the_most_mature_version_of_a_custom_group_is_preferred() {

@@ -7,15 +7,17 @@ pub(crate) mod openid;
 
 use std::sync::Arc;
 
+use apiserver_core::registry::Derived;
 use discovery::Discovery;
-use keelson_objects::{openapi::Documents, status::StatusError};
-use keelson_process::{Process, metrics::CONTENT_TYPE};
+use keelson_objects::openapi::Documents;
+use keelson_objects::status::StatusError;
+use keelson_process::Process;
+use keelson_process::metrics::CONTENT_TYPE;
 
 use super::gate::Gate;
 use super::table::Page;
 use crate::messages::message;
 use crate::messages::message::{Build, Head, Response, not_found};
-use crate::registry::Derived;
 use crate::table::{OPENID_CONFIGURATION, OPENID_KEYS};
 
 const EXPIRY_INTERVAL: std::time::Duration = std::time::Duration::from_secs(300);

@@ -5,6 +5,7 @@
 use std::io::Read as _;
 use std::sync::Arc;
 
+use apiserver_core::registry::{Kind, Kinds, Verb};
 use http::{StatusCode, header};
 use keelson_objects::openapi::{
     Custom, Document, Documents, Foreign, Served, Subresource, V2_PROTOBUF, V2_PROTOBUF_RESPONSE,
@@ -13,7 +14,6 @@ use keelson_process::spawn_blocking;
 
 use crate::messages::message;
 use crate::messages::message::{Body, Build, Head, Response};
-use crate::registry::{Kind, Kinds, Verb};
 
 /// How much of a document is inflated at a time, for a client that does not accept gzip.
 const CHUNK_BYTES: usize = 64 << 10;

@@ -2,12 +2,12 @@
 
 use std::net::SocketAddr;
 
+use apiserver_core::pipeline::Pipeline;
 use http::header;
 use serde_json::{Value, json};
 
 use crate::messages::message;
 use crate::messages::message::{Build, Response};
-use crate::pipeline::Pipeline;
 use crate::table::{OPENID_CONFIGURATION, OPENID_KEYS};
 
 /// Keys change rarely.

@@ -4,22 +4,23 @@
 //! the rest. One that is alone renews nothing, since nobody would read it. A restored store has the Leases of the servers of its backup,
 //! which are of an earlier incarnation and count for nothing.
 
-use std::{
-    collections::HashMap,
-    net::{IpAddr, SocketAddr},
-    sync::Arc,
-    time::Duration,
-};
+use std::collections::HashMap;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
 
-use keelson_objects::{status::StatusError, virtual_ips::API_ANNOTATION};
+use apiserver_core::pipeline::Pipeline;
+use apiserver_core::reach::servers::{SERVERS, published};
+use apiserver_core::registry::Verb;
+use apiserver_core::request::Request;
+use keelson_objects::status::StatusError;
+use keelson_objects::virtual_ips::API_ANNOTATION;
 use keelson_process::Backoff;
 use keelson_process::identity::incarnation::{ANNOTATION as INCARNATION, Component};
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout};
 
 use crate::peer_encryption::{self, SAMPLES};
-use crate::reach::servers::{SERVERS, published};
-use crate::{pipeline::Pipeline, registry::Verb, request::Request};
 
 const POLL_EVERY: Duration = Duration::from_secs(2);
 const LIFETIME: Duration = Duration::from_secs(9);

@@ -1,16 +1,15 @@
 //! Requests for versions of groups that extension API servers serve.
 
+use apiserver_core::cluster::Cluster;
+use apiserver_core::user::User;
+use apiserver_handlers::aggregation;
+use apiserver_handlers::aggregation::Remote;
+use apiserver_handlers::proxy::{Target, forward};
 use http::StatusCode;
 use hyper::body::Incoming;
 
-use crate::aggregation;
-use crate::aggregation::Remote;
-use crate::cluster::Cluster;
 use crate::messages::message::{Head, Response};
 use crate::messages::{connect, message};
-use crate::proxy::{Target, forward};
-use crate::reach::Destination;
-use crate::user::User;
 
 /// The group and the version that a path lies in, or whose schemas it asks for.
 pub(crate) fn group_version(path: &str) -> Option<(&str, &str)> {
@@ -26,7 +25,8 @@ pub(crate) async fn pass(cluster: &Cluster, remote: &Remote, user: &User, head: 
     if !remote.is_available {
         return unavailable();
     }
-    let Ok(destination) = Destination::of_service(cluster, &remote.namespace, &remote.service, remote.port).await
+    let Ok(destination) =
+        apiserver_core::reach::endpoint_of_service(cluster, &remote.namespace, &remote.service, remote.port).await
     else {
         return unavailable();
     };

@@ -6,13 +6,14 @@
 use std::pin::pin;
 use std::sync::Arc;
 
+use apiserver_core::audit;
+use apiserver_core::pipeline::{Pipeline, refused};
+use apiserver_core::registry::Verb;
+use apiserver_core::request::{Reply, Request};
 use keelson_objects::status::StatusError;
 use tokio::sync::oneshot;
 
-use crate::audit;
 use crate::gate::Gate;
-use crate::pipeline::{Pipeline, Reply, Request, refused};
-use crate::registry::Verb;
 
 /// Of the body and the stored object together. Below it, a request takes about a millisecond.
 const LARGE: usize = 64 << 10;

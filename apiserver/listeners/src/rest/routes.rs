@@ -1,7 +1,18 @@
 //! A request of the REST port, from its head to its response: who sends it, the [`Gate`], and then its handler in the [`table`].
 
-use std::{borrow::Cow, pin::pin, sync::Arc};
+use std::borrow::Cow;
+use std::pin::pin;
+use std::sync::Arc;
 
+use apiserver_core::handler::Connect;
+use apiserver_core::pipeline::BODY_LIMIT;
+use apiserver_core::query::Options;
+use apiserver_core::registry::Verb;
+use apiserver_core::request::Request;
+use apiserver_core::request_info::RequestInfo;
+use apiserver_core::user::User;
+use apiserver_handlers::aggregation::{Remote, Remotes};
+use apiserver_handlers::streams;
 use http::header::{self, HeaderName, HeaderValue};
 use http::{Method, Version};
 use hyper::body::Incoming;
@@ -9,25 +20,17 @@ use keelson_objects::status::StatusError;
 use keelson_process::Process;
 
 use super::aggregated;
-use crate::aggregation::{Remote, Remotes};
-use crate::authentication::User;
-use crate::credentials;
 use crate::encoding::form::Form;
 use crate::encoding::{accept, respond, views};
 use crate::gate::{Gate, Load, Passage};
-use crate::keelson;
 use crate::keelson::past;
 use crate::messages::message::{Head, Response, not_found};
 use crate::messages::path::ResourcePath;
 use crate::messages::query::Query;
 use crate::messages::{body, connect, impersonation, origin, path, query, sending};
 use crate::pages::Pages;
-use crate::pipeline::{BODY_LIMIT, Options, Request};
-use crate::registry::{Action, Connect, Verb};
-use crate::request_info::RequestInfo;
-use crate::streams;
-use crate::table;
 use crate::table::{Handler, Owner};
+use crate::{credentials, keelson, table};
 
 /// The `proxy` subresource, which accepts every HTTP method and may respond with any content type.
 const PROXY: &str = "proxy";
@@ -111,7 +114,7 @@ pub(crate) async fn handle(router: &Router, mut head: Head, payload: Incoming) -
     }
     passage.measurement.is_dry_run = route.query.options.dry_run;
     passage.measurement.is_apply =
-        info.verb == "patch" && head.text(header::CONTENT_TYPE).starts_with(crate::request::APPLY);
+        info.verb == "patch" && head.text(header::CONTENT_TYPE).starts_with(apiserver_core::request::APPLY);
     passage.measurement.response_bytes = response.body().length();
     gate.respond(&mut passage, &info, response.status().as_u16());
     match user {
@@ -293,18 +296,17 @@ async fn serve_resource(
             return Err(StatusError::method_not_allowed());
         }
     }
-    if kind.answered_by.is_some() && verb == Verb::Create {
+    if kind.is_virtual && verb == Verb::Create {
         exchange.form.accepted = accept::without_tables(head.text(header::ACCEPT))?;
     }
-    let mut request = path.target().request(user.clone(), verb, kind.clone(), route.query.options.clone());
+    let mut request = Request::new(path.target(), user.clone(), verb, kind.clone(), route.query.options.clone());
     request.rest = path.rest.clone().into_owned();
     request.traceparent = head.headers.get("traceparent").and_then(|value| value.to_str().ok()).map(str::to_owned);
     request.user_agent = head.text(header::USER_AGENT).to_owned();
-    if let Some(Action::Connect(handler)) =
-        kind.find_subresource(&path.subresource).map(|subresource| &subresource.action)
+    if let Some(handler) = gate.pipeline.handlers.connect(&kind, &path.subresource)
         && let Some(payload) = exchange.payload.take()
     {
-        return Box::pin(connect(gate, handler.as_ref(), request, head, payload)).await;
+        return Box::pin(connect(gate, handler, request, head, payload)).await;
     }
     if matches!(&head.method, &Method::POST | &Method::PUT | &Method::PATCH | &Method::DELETE) {
         if let Some(payload) = &mut exchange.payload {
@@ -348,7 +350,7 @@ async fn connect(
     let is_session = streams::SESSIONS.contains(&request.subresource.as_str());
     // A WebSocket is opened by a GET, but a user with only read access must not run commands.
     if is_session && request.verb != Verb::Create {
-        let create = RequestInfo { verb: "create", ..RequestInfo::of(&request) };
+        let create = RequestInfo { verb: "create", ..request.info() };
         gate.pipeline.authorize_request(&request.user, &create).await?;
     }
     let may_upgrade = head.wants_websocket() || (is_session && head.wants_upgrade("SPDY/3.1"));

@@ -9,11 +9,16 @@ mod write;
 
 use std::time::{Duration, Instant};
 
+use apiserver_core::cache::Entry;
+use apiserver_core::certificates;
+use apiserver_core::cluster::Cluster;
+use apiserver_core::registry::Verb;
+use apiserver_core::request::Request;
 use futures::future::{BoxFuture, OptionFuture, join3, select_all};
 use keelson_objects::status::StatusError;
 use serde_json::Value;
 
-use crate::{cache::Entry, certificates, cluster::Cluster, options::Options, registry::Verb, request::Request};
+use crate::options::Options;
 
 /// Time passes and files change without a change of objects.
 const POLL_EVERY: Duration = Duration::from_secs(60);

@@ -1,13 +1,19 @@
 //! Signs approved CertificateSigningRequests of the cluster's own signers, and deletes those of any signer that are over.
 
-use base64::{Engine, engine::general_purpose::STANDARD};
-use keelson_objects::{status::StatusError, time};
+use apiserver_core::certificates::{Authority, SigningRequest, expiry, signers};
+use apiserver_core::cluster::Cluster;
+use apiserver_core::request::Request;
+use apiserver_core::tables::age::epoch_seconds;
+use apiserver_validation::conditions::condition;
+use apiserver_validation::fields::{Fields, FieldsMut};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use keelson_objects::status::StatusError;
+use keelson_objects::time;
 use serde_json::{Value, json};
 
 use super::write;
-use crate::certificates::{Authority, SigningRequest, condition, expiry, signers};
-use crate::fields::{Fields, FieldsMut};
-use crate::{cluster::Cluster, options::Options, request::Request, tables::age::epoch_seconds};
+use crate::options::Options;
 
 const HOUR: i64 = 3600;
 /// A certificate holds from a little before it was made, since clocks differ.

@@ -1,12 +1,17 @@
 //! Fills Secrets of the type `kubernetes.io/service-account-token`, and deletes those whose account is gone.
 
-use base64::{Engine, engine::general_purpose::STANDARD};
-use keelson_objects::{meta, status::StatusError};
+use apiserver_core::authentication::LegacyClaims;
+use apiserver_core::certificates::bundle;
+use apiserver_core::cluster::Cluster;
+use apiserver_core::request::Request;
+use apiserver_validation::fields::{Fields, FieldsMut};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use keelson_objects::meta;
+use keelson_objects::status::StatusError;
 use serde_json::{Value, json};
 
 use super::write;
-use crate::fields::{Fields, FieldsMut};
-use crate::{authentication::LegacyClaims, certificates::bundle, cluster::Cluster, request::Request};
 
 const ACCOUNT_NAME: &str = "kubernetes.io/service-account.name";
 const ACCOUNT_UID: &str = "kubernetes.io/service-account.uid";

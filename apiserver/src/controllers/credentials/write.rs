@@ -1,9 +1,11 @@
 //! Writes that succeed only if the object has not changed since it was checked.
 
-use keelson_objects::{meta, status::StatusError};
+use apiserver_core::cluster::Cluster;
+use apiserver_core::registry::Verb;
+use apiserver_core::request::Request;
+use keelson_objects::meta;
+use keelson_objects::status::StatusError;
 use serde_json::{Value, json};
-
-use crate::{cluster::Cluster, registry::Verb, request::Request};
 
 /// `object` carries the resourceVersion that was checked.
 pub(super) async fn update(cluster: &Cluster, mut about: Request, object: &Value) -> Result<(), StatusError> {

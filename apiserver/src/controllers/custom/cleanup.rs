@@ -3,18 +3,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use apiserver_core::cache::Entry;
+use apiserver_core::cluster::Cluster;
+use apiserver_core::pipeline::concurrent_deletes;
+use apiserver_core::registry::{Form, Kind, Verb};
+use apiserver_core::request::{Body, Request};
+use apiserver_kinds::custom_resource_definition::{CLEANUP, set_condition};
 use futures::{StreamExt, stream};
-use keelson_objects::{meta, status::StatusError, time};
+use keelson_objects::status::StatusError;
+use keelson_objects::{meta, time};
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::{conversion, follow::Known, kinds};
-use crate::cache::Entry;
-use crate::cluster::Cluster;
-use crate::kinds::custom_resource_definition::{CLEANUP, set_condition};
-use crate::pipeline::concurrent_deletes;
-use crate::registry::{Form, Kind, Verb};
-use crate::request::{Body, Request};
+use super::follow::Known;
+use super::{conversion, kinds};
 
 const POLL_EVERY: Duration = Duration::from_secs(5);
 /// After so long people are told that something holds the objects.

@@ -4,16 +4,19 @@ use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use apiserver_core::cluster::{Cluster, Requests};
+use apiserver_core::reach::Webhook;
+use apiserver_core::registry::{Converter, Form, Kind, Source};
+use apiserver_validation::fields::{Fields, FieldsMut};
+use apiserver_validation::{Errors, Path};
 use async_trait::async_trait;
-use keelson_objects::{meta, status::StatusError, structural::Schema};
+use keelson_objects::meta;
+use keelson_objects::status::StatusError;
+use keelson_objects::structural::Schema;
 use serde_json::{Value, json};
 
-use super::{definition::Definition, kinds};
-use crate::cluster::{Cluster, Requests};
-use crate::fields::{Fields, FieldsMut};
-use crate::reach::Webhook;
-use crate::registry::{Converter, Form, Kind, Source};
-use crate::validation::{self, Errors, Path};
+use super::definition::Definition;
+use super::kinds;
 
 /// Upstream's.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -143,7 +146,11 @@ fn accept(object: &mut Value, original: &Value, api_version: &str) -> Result<(),
         if !texts.is_null() && !texts.as_object().is_some_and(|texts| texts.values().all(Value::is_string)) {
             return Err(format!("metadata.{field} must be a map of strings"));
         }
-        let check = if field == "labels" { validation::meta::labels } else { validation::meta::annotations };
+        let check = if field == "labels" {
+            apiserver_validation::meta::labels
+        } else {
+            apiserver_validation::meta::annotations
+        };
         check(texts, &Path::root("metadata").child(field), &mut errors);
         metadata.put(field, texts.clone());
     }

@@ -2,10 +2,9 @@
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
+use apiserver_kinds::custom_resource_definition::CLEANUP;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
-
-use crate::kinds::custom_resource_definition::CLEANUP;
 
 pub struct Definition {
     pub metadata: Metadata,
@@ -118,7 +117,7 @@ pub struct Scale {
 #[serde(rename_all = "camelCase", default)]
 pub struct Status {
     pub accepted_names: Names,
-    #[serde(deserialize_with = "crate::fields::null_as_empty")]
+    #[serde(deserialize_with = "apiserver_validation::fields::null_as_empty")]
     pub conditions: Vec<Condition>,
 }
 

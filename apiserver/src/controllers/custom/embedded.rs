@@ -1,10 +1,10 @@
 //! Rules for whole objects within an object of a custom kind.
 
-use keelson_objects::{names, structural::Schema};
+use apiserver_validation::fields::Fields;
+use apiserver_validation::{Errors, Path, meta};
+use keelson_objects::names;
+use keelson_objects::structural::Schema;
 use serde_json::Value;
-
-use crate::fields::Fields;
-use crate::validation::{Errors, Path, meta};
 
 pub fn check(schema: &Schema, object: &Value, errors: &mut Errors) {
     for at in schema.embedded(object) {

@@ -1,13 +1,15 @@
 //! Keeps the kinds that are served in step with the definitions.
 
 use std::collections::HashMap;
-use std::sync::{Arc, atomic::Ordering};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use apiserver_core::cache::Entry;
+use apiserver_core::cluster::Cluster;
+use apiserver_core::registry::{Kind, Source};
 
 use super::definition::Definition;
 use super::{conversion, kinds};
-use crate::cache::Entry;
-use crate::cluster::Cluster;
-use crate::registry::{Kind, Source};
 
 pub struct Follower {
     /// CustomResourceDefinition itself.

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
+use apiserver_core::registry::{Cell, Column, Form, Kind, ScaleFields, SelectableField, Source, Subresource, Text};
+use apiserver_core::tables::cells;
+use apiserver_expressions::rules::Rules;
 use keelson_objects::versions;
 
 use super::definition::{Definition, PrinterColumn, Version};
 use super::strategy::Instances;
-use crate::expressions::rules::Rules;
-use crate::registry::{Cell, Column, Form, Kind, ScaleFields, SelectableField, Source, Subresource, Text};
-use crate::tables::cells;
 
 /// Preferred versions first. None while the names are not accepted.
 pub fn of(definition: &Definition, source: &Arc<Source>) -> Vec<Kind> {

@@ -16,20 +16,22 @@ mod strategy;
 use std::collections::HashSet;
 use std::time::Duration;
 
-use tokio::task::JoinSet;
-
-use crate::cluster::Cluster;
-use crate::kinds::custom_resource_definition::{GROUP, RESOURCE};
+use apiserver_core::cluster::Cluster;
+use apiserver_kinds::custom_resource_definition::{GROUP, RESOURCE};
 use follow::Follower;
+use tokio::task::JoinSet;
 
 /// Before a status that could not be written is tried again.
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// The kinds of a definition that is not served, such as one from the history. They convert nothing.
-pub(crate) fn kinds_of(json: &bytes::Bytes) -> Vec<crate::registry::Kind> {
+pub(crate) fn kinds_of(json: &bytes::Bytes) -> Vec<apiserver_core::registry::Kind> {
     let Ok(definition) = definition::Definition::read(json) else { return Vec::new() };
     let json = json.clone();
-    kinds::of(&definition, &std::sync::Arc::new(crate::registry::Source::new(move || json.clone(), definition.digest)))
+    kinds::of(
+        &definition,
+        &std::sync::Arc::new(apiserver_core::registry::Source::new(move || json.clone(), definition.digest)),
+    )
 }
 
 pub struct Custom {

@@ -2,8 +2,9 @@
 
 use std::collections::HashSet;
 
+use apiserver_kinds::custom_resource_definition::approval;
+
 use super::definition::{Condition, Definition, Names};
-use crate::kinds::custom_resource_definition::approval;
 
 /// What the status of a definition has to say.
 #[derive(Debug, PartialEq)]

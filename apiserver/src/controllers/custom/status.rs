@@ -2,18 +2,19 @@
 
 use std::sync::Arc;
 
-use keelson_objects::{status::StatusError, time};
+use apiserver_core::cluster::Cluster;
+use apiserver_core::registry::Kind;
+use apiserver_core::request::Request;
+use apiserver_kinds::custom_resource_definition::set_condition;
+use apiserver_validation::fields::{Fields, FieldsMut};
+use keelson_objects::status::StatusError;
+use keelson_objects::time;
 use serde::Deserialize;
 use serde_json::json;
 
 use super::definition::{Definition, Names};
 use super::follow::{Follower, Known};
 use super::names::{self, Naming};
-use crate::cluster::Cluster;
-use crate::fields::{Fields, FieldsMut};
-use crate::kinds::custom_resource_definition::set_condition;
-use crate::registry::Kind;
-use crate::request::Request;
 
 /// Says whether all is written that there was to write.
 pub async fn settle(cluster: &Cluster, follower: &Follower) -> bool {

@@ -1,17 +1,15 @@
 //! Rules for the objects of custom kinds: their schema, and what upstream asks of every one of them.
 
-use keelson_objects::{
-    field::{ErrorKind, FieldError},
-    structural::Schema,
-};
+use apiserver_core::registry::{Context, Strategy, at};
+use apiserver_expressions::rules::Rules;
+use apiserver_validation::fields::Fields;
+use apiserver_validation::{Errors, Path, meta, names};
+use keelson_objects::field::{ErrorKind, FieldError};
+use keelson_objects::structural::Schema;
 use serde_json::Value;
 
 use super::definition::Scale;
 use super::embedded;
-use crate::expressions::rules::Rules;
-use crate::fields::Fields;
-use crate::registry::{Context, Strategy, at};
-use crate::validation::{Errors, Path, meta, names};
 
 /// What replicas are stored as.
 const MAX_REPLICAS: i64 = i32::MAX as i64;

@@ -10,17 +10,17 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
 
-use keelson_objects::{status::StatusError, time};
-use serde_json::{Value, json};
-
-use crate::cache::{Entry, Snapshot};
-use crate::cluster::Cluster;
-use crate::fields::Fields;
-use crate::kinds::ip_address;
-use crate::kinds::service::holdings::Held;
-use crate::request::Request;
-use crate::storage::{Condition, Outcome, Write};
+use apiserver_core::cache::{Entry, Snapshot};
+use apiserver_core::cluster::Cluster;
+use apiserver_core::request::Request;
+use apiserver_kinds::ip_address;
+use apiserver_kinds::service::holdings::Held;
+use apiserver_storage::{Condition, Outcome, Write};
+use apiserver_validation::fields::Fields;
+use keelson_objects::status::StatusError;
+use keelson_objects::time;
 use plan::{Claim, Holder, Mistake, mistakes};
+use serde_json::{Value, json};
 use things::{Addresses, NodePorts, Things};
 
 /// Upstream's interval.
@@ -45,9 +45,9 @@ async fn sync(cluster: &Cluster) -> Result<(), StatusError> {
     // there may be many, and requests are not to wait for them
     let read = keelson_process::spawn_blocking(move || (holders(&services), address_claims(&addresses))).await;
     let ((with_addresses, with_ports), addresses) = read.map_err(StatusError::internal)?;
-    let ranges = crate::kinds::service::addresses::ranges(cluster, |_| true).collect();
+    let ranges = apiserver_kinds::service::addresses::ranges(cluster, |_| true).collect();
     put_right(cluster, &Addresses(ranges), &with_addresses, &addresses).await?;
-    put_right(cluster, &NodePorts(cluster.node_port_range()), &with_ports, &ports).await
+    put_right(cluster, &NodePorts(cluster.settings().node_ports), &with_ports, &ports).await
 }
 
 /// Returns the store's keys and values that reserve a Service's addresses and node ports.

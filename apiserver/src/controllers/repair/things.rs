@@ -2,14 +2,12 @@
 
 use std::net::IpAddr;
 
+use apiserver_kinds::ip_address;
+use apiserver_kinds::service::{addresses, node_ports};
 use ipnet::IpNet;
 use serde_json::Value;
 
 use super::plan::{Holder, Mistake};
-use crate::kinds::{
-    ip_address,
-    service::{addresses, node_ports},
-};
 
 pub trait Things: Sync {
     /// Where the claims lie, each under its thing.
@@ -75,7 +73,7 @@ impl Things for Addresses {
     }
 }
 
-pub struct NodePorts(pub crate::port_range::PortRange);
+pub struct NodePorts(pub apiserver_core::port_range::PortRange);
 
 impl Things for NodePorts {
     const PREFIX: &'static str = node_ports::PREFIX;

@@ -4,16 +4,14 @@
 
 use std::time::Duration;
 
-use keelson_objects::{meta, selector::label::Selector};
+use apiserver_core::authorization::GROUP;
+use apiserver_core::cache::Snapshot;
+use apiserver_core::cluster::Cluster;
+use apiserver_core::request::Request;
+use apiserver_validation::fields::{Fields, same};
+use keelson_objects::meta;
+use keelson_objects::selector::label::Selector;
 use serde_json::Value;
-
-use crate::{
-    authorization::GROUP,
-    cache::Snapshot,
-    cluster::Cluster,
-    fields::{Fields, same},
-    request::Request,
-};
 
 /// Changes that come within this time are synced together.
 const PAUSE: Duration = Duration::from_millis(50);

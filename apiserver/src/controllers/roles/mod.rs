@@ -6,15 +6,12 @@ mod reconcile;
 
 use std::time::Duration;
 
+use apiserver_core::authorization::{GROUP, policy};
+use apiserver_core::cluster::Cluster;
+use apiserver_core::request::Request;
 use futures::{StreamExt, stream};
 use keelson_objects::status::StatusError;
 use serde_json::Value;
-
-use crate::{
-    authorization::{GROUP, policy},
-    cluster::Cluster,
-    request::Request,
-};
 
 const PAUSE: Duration = Duration::from_millis(200);
 /// Objects that are made at the same time: the store writes them in one go.

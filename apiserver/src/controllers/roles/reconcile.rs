@@ -1,12 +1,10 @@
 //! What a stored role or binding of the system lacks. What others have added stays.
 
+use apiserver_core::authorization::policy::AUTO_UPDATE;
+use apiserver_core::authorization::{Rule, coverage};
+use apiserver_validation::fields::{Fields, same_as};
 use keelson_objects::meta;
 use serde_json::Value;
-
-use crate::{
-    authorization::{Rule, coverage, policy::AUTO_UPDATE},
-    fields::{Fields, same_as},
-};
 
 /// Adds what is missing. False: nothing was, or the object is not to be touched.
 pub(super) fn complete(object: &mut Value, wanted: &Value) -> bool {

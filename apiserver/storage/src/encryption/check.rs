@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
+use apiserver_validation::config_file::Error;
 use bytes::Bytes;
 
 use super::configuration::Configuration;
 use super::{Rules, StoredResource, undecryptable};
-use crate::config_file::Error;
 
 /// How the values of a KMS plugin begin.
 const KMS: &[u8] = b"k8s:enc:kms:";

@@ -4,13 +4,15 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
+use apiserver_validation::config_file;
+use apiserver_validation::config_file::Error;
 use base64::Engine;
-use base64::engine::{GeneralPurpose, general_purpose::PAD};
+use base64::engine::GeneralPurpose;
+use base64::engine::general_purpose::PAD;
 use serde::Deserialize;
 use sha2::{Digest, Sha256};
 
 use super::ciphers::Algorithm;
-use crate::config_file::{self, Error};
 
 const API_VERSION: &str = "apiserver.config.k8s.io/v1";
 const KMS_TIMEOUT: Duration = Duration::from_secs(3);
@@ -259,7 +261,7 @@ impl FileKms {
         };
         // `unix:///@name` is a socket in Linux's abstract namespace.
         let socket = path.strip_prefix("/@").map_or_else(|| path.to_owned(), |name| format!("\0{name}"));
-        let timeout = self.timeout.as_deref().map_or(Ok(KMS_TIMEOUT), keelson_objects::durations::parse);
+        let timeout = self.timeout.as_deref().map_or(Ok(KMS_TIMEOUT), keelson_formats::durations::parse);
         let timeout = timeout.ok().filter(|timeout| !timeout.is_zero());
         let timeout = timeout.ok_or("timeout: timeout should be a positive value, such as 3s")?;
         Ok(ProviderConfig::Kms { name, socket, timeout })

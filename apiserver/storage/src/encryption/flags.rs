@@ -2,8 +2,9 @@
 
 use std::path::PathBuf;
 
+use apiserver_validation::config_file::Error;
+
 use super::configuration::Configuration;
-use crate::config_file::Error;
 
 #[derive(Debug, Clone, clap::Args)]
 #[group(id = "encryption-at-rest")]

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointHints, ForZone};
-use keelson_objects::quantity::Quantity;
+use keelson_formats::quantity::Quantity;
 
 use super::fill::Draft;
 use crate::objects::nodes;

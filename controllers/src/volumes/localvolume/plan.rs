@@ -8,7 +8,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use keelson_client::local_volumes::{affinity_on, can_share, path_on, wants_sharing};
 use keelson_client::reference;
 use keelson_client::storage::request;
-use keelson_objects::quantity::Quantity;
+use keelson_formats::quantity::Quantity;
 use keelson_objects::storage::directories::{CONFIRMS, CREATE, FINALIZER, NODE, PROVISIONER};
 use keelson_objects::storage::sized::{self, FILE_SYSTEM, Mode, Room, Shape};
 use keelson_objects::storage::{PROVISIONED_BY, SELECTED_NODE};
@@ -177,9 +177,9 @@ pub fn upkeep(volume: &PersistentVolume) -> Step {
 
 #[cfg(test)]
 mod tests {
-    use keelson_objects::storage::directories::FOLDER;
     use std::sync::Arc;
 
+    use keelson_objects::storage::directories::FOLDER;
     use serde_json::{Value, json};
 
     use super::*;

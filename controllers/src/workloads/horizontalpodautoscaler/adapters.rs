@@ -5,7 +5,9 @@ use std::time::Duration;
 use jiff::Timestamp;
 use k8s_openapi::api::autoscaling::v2::{CrossVersionObjectReference, MetricIdentifier};
 use keelson_client::{Client, ListOptions, Resource};
-use keelson_objects::{meta, quantity::Quantity, selector::label::Selector};
+use keelson_formats::quantity::Quantity;
+use keelson_objects::meta;
+use keelson_objects::selector::label::Selector;
 use serde_json::Value;
 
 use super::count::{Sample, Samples};

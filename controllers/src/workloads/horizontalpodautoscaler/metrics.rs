@@ -9,7 +9,7 @@ use k8s_openapi::api::autoscaling::v2::{
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as WireQuantity;
 use keelson_client::Client;
-use keelson_objects::quantity::Quantity;
+use keelson_formats::quantity::Quantity;
 
 use super::adapters::Metric;
 use super::count::{self, Aim, Tolerances};

@@ -10,7 +10,7 @@ use k8s_openapi::api::core::v1::ObjectReference;
 use keelson_client::events::EventRecorder;
 use keelson_client::informer::Informer;
 use keelson_client::{Client, ObjectKey, reference};
-use keelson_objects::quantity::Quantity;
+use keelson_formats::quantity::Quantity;
 use keelson_objects::selector::label::{self, Selector};
 use parking_lot::Mutex;
 

@@ -6,7 +6,7 @@ use k8s_openapi::api::autoscaling::v2::{
     MetricValueStatus, ResourceMetricStatus,
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as WireQuantity;
-use keelson_objects::quantity::Quantity;
+use keelson_formats::quantity::Quantity;
 
 use super::count::Count;
 use super::usage::Measured;

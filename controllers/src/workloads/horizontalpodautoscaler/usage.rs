@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use keelson_client::{Client, ListOptions, Resource};
-use keelson_objects::durations;
-use keelson_objects::quantity::Quantity;
+use keelson_formats::durations;
+use keelson_formats::quantity::Quantity;
 use serde::{Deserialize, Serialize};
 
 use super::count::{Sample, Samples};

@@ -7,7 +7,7 @@ use clap::{ArgGroup, Args, Subcommand, ValueEnum, value_parser};
 use jiff::SignedDuration;
 use keelson_cli::Result;
 use keelson_formats::durations;
-use keelson_objects::quantity::Quantity;
+use keelson_formats::quantity::Quantity;
 
 use crate::source::Access;
 use crate::{passphrase, volumes};

@@ -5,7 +5,8 @@ use std::path::{Path, PathBuf};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use keelson_objects::schema::{Limits, parse_yaml};
+use keelson_formats::json::Limits;
+use keelson_formats::yaml::parse_yaml;
 use serde_json::{Value, json};
 
 use crate::error::{Error, Result};

@@ -149,7 +149,7 @@ fn of_file(layout: &Layout, file: &Path) -> Result<Target> {
 /// Those of a kubeconfig's users, or of a PEM file.
 fn certificates_in(text: &str) -> Vec<Certificate> {
     let text = text.trim_start_matches('\u{feff}');
-    let parsed = keelson_objects::schema::parse_yaml(text.as_bytes(), &Default::default());
+    let parsed = keelson_formats::yaml::parse_yaml(text.as_bytes(), &Default::default());
     let kubeconfig = parsed.map_or(Value::Null, |parsed| parsed.value);
     let Some(users) = kubeconfig["users"].as_array() else { return Certificate::all(text) };
     let encoded = users.iter().filter_map(|user| user["user"]["client-certificate-data"].as_str());

@@ -32,7 +32,7 @@ pub async fn evaluate(report: &mut Report, layout: &Layout, processes: &Processe
         report.add(id, title, server.names_files(flags));
     }
     let timeout = server.get("request-timeout").unwrap_or_else(|| "60s".to_owned());
-    let outcome = match keelson_objects::durations::parse(&timeout) {
+    let outcome = match keelson_formats::durations::parse(&timeout) {
         Ok(parsed) if (1..=300).contains(&parsed.as_secs()) => pass(format!("after {timeout}")),
         _ => warn(format!("--request-timeout is {timeout}"), server.set("request-timeout", "60s")),
     };

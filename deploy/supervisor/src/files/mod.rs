@@ -12,9 +12,9 @@ use std::path::{Path, PathBuf};
 
 use keelson_cli::{Error, Result};
 use keelson_files::{Draft, Durability, Durable, PARENTS, Volatile};
-use keelson_objects::schema::{Limits, parse_yaml};
+use keelson_formats::json::Limits;
+use keelson_formats::yaml::parse_yaml;
 use nix::fcntl::{AT_FDCWD, Flock, FlockArg, RenameFlags, renameat2};
-
 pub use reading::{Checked, Fault, exists, if_intact, is_damaged, json_or_default, read_checked, retried};
 
 /// Writes a file whole, and creates its directory. One that is right already stays, which needs no room on the disk.

@@ -63,7 +63,7 @@ fn parse_amount(text: &str) -> Option<Amount> {
     if let Some(percent) = text.strip_suffix('%') {
         return percent.parse().ok().filter(|percent| (0.0..=100.0).contains(percent)).map(Amount::Percent);
     }
-    text.parse::<keelson_objects::quantity::Quantity>().ok()?;
+    text.parse::<keelson_formats::quantity::Quantity>().ok()?;
     u64::try_from(quantity_value(&Quantity(text.to_owned()))).ok().map(Amount::Bytes)
 }
 

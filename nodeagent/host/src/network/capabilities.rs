@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
-use keelson_objects::quantity::Quantity;
+use keelson_formats::quantity::Quantity;
 use serde_json::{Map, Value, json};
 
 /// In bits a second, as the kubelet has them.

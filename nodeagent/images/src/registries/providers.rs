@@ -6,7 +6,7 @@ use std::process::Stdio;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use keelson_objects::durations;
+use keelson_formats::durations;
 use keelson_process::BoxError;
 use serde::Deserialize;
 use serde_json::{Value, json};

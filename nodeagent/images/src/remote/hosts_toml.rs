@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use http::{HeaderName, HeaderValue};
-use keelson_objects::durations;
+use keelson_formats::durations;
 use toml::{Table, Value};
 
 use super::host::{ClientCertificate, Host};

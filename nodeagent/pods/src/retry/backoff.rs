@@ -53,7 +53,7 @@ impl Backoff {
 
 /// A duration in Go's notation, which upstream's messages use: `10s`, `1m20s`, `5m0s`.
 pub fn go_duration(duration: SignedDuration) -> String {
-    keelson_objects::durations::text(duration.unsigned_abs())
+    keelson_formats::durations::text(duration.unsigned_abs())
 }
 
 #[cfg(test)]

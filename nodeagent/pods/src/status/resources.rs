@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::ResourceRequirements;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
-use keelson_objects::quantity::{self, Format};
+use keelson_formats::quantity;
+use keelson_formats::quantity::Format;
 use nodeagent_resources::spec;
 
 use super::Inputs;

@@ -4,7 +4,7 @@
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use keelson_client::{Patch, reference};
-use keelson_objects::quantity::{Format, Quantity};
+use keelson_formats::quantity::{Format, Quantity};
 use keelson_process::BoxError;
 use nodeagent_host::resources::quantity_value;
 use serde_json::{Value, json};

@@ -147,7 +147,7 @@ impl Inventory {
             };
             for (list, count) in [(&mut status.capacity, capacity), (&mut status.allocatable, allocatable)] {
                 let count =
-                    keelson_objects::quantity::Quantity::units(count, keelson_objects::quantity::Format::DecimalSi);
+                    keelson_formats::quantity::Quantity::units(count, keelson_formats::quantity::Format::DecimalSi);
                 list.get_or_insert_default().insert(name.clone(), Quantity(count.to_string()));
             }
         }

@@ -12,7 +12,8 @@ use std::collections::BTreeSet;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
-use keelson_objects::schema::{Limits, parse_json, parse_yaml};
+use keelson_formats::json::{Limits, parse_json};
+use keelson_formats::yaml::parse_yaml;
 use oci_spec::runtime::Spec;
 use serde_json::Value;
 

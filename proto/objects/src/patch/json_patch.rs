@@ -1,9 +1,9 @@
 //! JSON patch, RFC 6902, with limits on the number of operations, and on what they may grow to, nest to and cost.
 
+use keelson_formats::json::Limits;
 use serde_json::Value;
 
 use super::{Error, MAX_JSON_PATCH_OPERATIONS};
-use crate::schema::Limits;
 
 /// Copies together may not add more than a request body may hold.
 const MAX_COPIED_BYTES: usize = 3 * 1024 * 1024;
@@ -183,8 +183,9 @@ impl Size {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::json;
+
+    use super::*;
 
     #[test]
     fn operations_apply_in_order() {

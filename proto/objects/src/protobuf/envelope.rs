@@ -183,7 +183,7 @@ impl<'b> Unknown<'b> {
             (kind, _) => (self.api_version.to_owned(), kind.to_owned(), find(self.api_version, kind)?),
         };
         if self.content_type.starts_with(b"application/json") {
-            let parsed = schema::parse_json(self.raw, &schema::Limits::default());
+            let parsed = keelson_formats::json::parse_json(self.raw, &keelson_formats::json::Limits::default());
             return parsed
                 .map(|parsed| parsed.value)
                 .map_err(|error| Error::Field { field: "raw".to_owned(), problem: error.to_string() });

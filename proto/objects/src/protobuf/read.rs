@@ -6,12 +6,14 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use jiff::Timestamp;
+use keelson_formats::durations;
+use keelson_formats::json::Limits;
 use serde_json::{Map, Value};
 
 use super::error::Error;
 use super::wire::{MAGIC, Part, Parts, take_varint};
-use crate::durations;
-use crate::schema::{self, Definitions, Field, FieldFlags, Limits, NodeId, Shape, TypeId};
+use crate::schema;
+use crate::schema::{Definitions, Field, FieldFlags, NodeId, Shape, TypeId};
 
 /// Nesting of messages, as of JSON.
 const MAX_DEPTH: usize = 120;
@@ -194,7 +196,7 @@ impl<'d> Reader<'d> {
             Shape::Quantity => {
                 let text = self.member(part, field, 1)?.map(text).unwrap_or_default();
                 let value = Value::String(if text.is_empty() { "0".to_owned() } else { text });
-                Value::String(crate::quantity::canonical(&value).map_err(|error| self.problem(field, error))?)
+                Value::String(keelson_formats::quantity::canonical(&value).map_err(|error| self.problem(field, error))?)
             }
             Shape::IntOrString => self.int_or_string(self.length(part, field)?, field)?,
             Shape::Duration => {
@@ -296,7 +298,8 @@ impl<'d> Reader<'d> {
     }
 
     fn json(&self, raw: &[u8], field: &Field) -> Result<Value, Error> {
-        let parsed = schema::parse_json(raw, &Limits::default()).map_err(|error| self.problem(field, error))?;
+        let parsed =
+            keelson_formats::json::parse_json(raw, &Limits::default()).map_err(|error| self.problem(field, error))?;
         Ok(parsed.value)
     }
 

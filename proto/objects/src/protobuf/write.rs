@@ -3,11 +3,11 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use keelson_formats::durations;
 use serde_json::{Map, Value};
 
 use super::error::Error;
 use super::wire::{Buffer, FIXED64};
-use crate::durations;
 use crate::schema::{Definitions, Field, FieldFlags, NodeId, Shape, TypeId};
 
 pub(super) struct Writer<'d> {
@@ -118,7 +118,8 @@ impl<'d> Writer<'d> {
             }
             Shape::Map => return Err(mismatch()),
             Shape::Quantity => {
-                let canonical = crate::quantity::canonical(value).map_err(|error| self.problem(field, error))?;
+                let canonical =
+                    keelson_formats::quantity::canonical(value).map_err(|error| self.problem(field, error))?;
                 out.nested(number, |out| quantity(out, &canonical))?;
             }
             Shape::IntOrString => out.nested(number, |out| {

@@ -4,15 +4,15 @@
 //! words, unknown fields as strict errors or warnings, `null` as absence, numbers and times in canonical form.
 //! What it leaves for built-in kinds is what Go would have written again (see `normalize`).
 
+use keelson_formats::durations;
+use keelson_formats::path::Path;
+use keelson_formats::quantity::Quantity;
 use serde_json::{Map, Value};
 
 use super::go::{self, Layout};
 use super::model::{Definitions, NodeId, Shape, TypeId};
-use super::normalize;
 use super::reference::SchemaRef;
-use super::{Path, canonical_bytes};
-use crate::durations;
-use crate::quantity::Quantity;
+use super::{canonical_bytes, normalize};
 
 /// The query parameter `fieldValidation`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -46,7 +46,7 @@ pub fn decode(
     decode_with(value, schema, validation, &[])
 }
 
-/// Like [`decode`]; `duplicates` is what [`super::parse_json`] found in the same document.
+/// Like [`decode`]; `duplicates` is what [`keelson_formats::json::parse_json`] found in the same document.
 pub fn decode_with(
     value: &mut Value,
     schema: SchemaRef<'_>,

@@ -5,10 +5,11 @@
 
 use std::collections::BTreeSet;
 
+use keelson_formats::path::Path;
 use serde_json::Value;
 
 use super::model::{Definitions, FieldFlags, NodeId, Shape, TypeId};
-use super::{Path, SchemaRef, normalize};
+use super::{SchemaRef, normalize};
 
 /// Removes the disabled fields from `value`, except those that `old` uses. Returns the first path of each field that was removed.
 pub fn drop_disabled(value: &mut Value, old: Option<&Value>, schema: SchemaRef<'_>) -> Vec<String> {

@@ -3,11 +3,11 @@
 //! A field that is no pointer cannot tell its zero value from absence; a pointer can. An entry of a map is there even if it is
 //! empty. Either side may be as an earlier release or the server's own code wrote it, and so not canonical.
 
+use keelson_formats::quantity::Quantity;
 use serde_json::Value;
 
 use super::model::{FieldFlags, Shape};
 use super::{SchemaRef, canonical_bytes, normalize};
-use crate::quantity::Quantity;
 use crate::value::{equal, member};
 
 /// Upstream's `Semantic.DeepEqual`, which decides about immutable fields and generations: `1Gi` is `1073741824`.

@@ -33,9 +33,6 @@ pub(crate) use self::model::{Field, FieldFlags, NodeId, TypeId};
 pub(crate) use self::normalize::{complete, is_always_written, is_null_when_unset, is_omitted};
 pub use self::reference::SchemaRef;
 pub use self::served::{Source, as_served, as_stored};
-pub use keelson_formats::json::{Limits, ParseError, Parsed, parse_json};
-pub(crate) use keelson_formats::path::Path;
-pub use keelson_formats::yaml::parse_yaml;
 
 /// The schemas of all built-in kinds. Read from the fact tables on first use (a few milliseconds), then shared.
 pub fn builtin() -> &'static Definitions {

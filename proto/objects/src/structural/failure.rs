@@ -1,9 +1,9 @@
 //! What is found to be wrong, gathered so that the best of several alternatives can be told.
 
+use keelson_formats::path::Path;
 use serde_json::Value;
 
 use crate::field::{self, FieldError};
-use crate::schema::Path;
 
 /// More mistakes than anybody reads.
 const LIMIT: usize = 200;

@@ -2,13 +2,13 @@
 
 use std::collections::HashMap;
 
+use keelson_formats::path::Path;
 use serde_json::{Map, Value};
 
 use super::failure::{Findings, duplicate};
 use super::model::{ListType, Schema};
 use super::old::name;
 use crate::field::FieldError;
-use crate::schema::Path;
 
 impl Schema {
     /// Items that stand twice where they may not.

@@ -1,11 +1,11 @@
 //! Rules for numbers: limits, multiples, and whether they fit their width.
 
+use keelson_formats::path::Path;
 use serde_json::{Number, Value};
 
 use super::failure::{Findings, about, invalid};
 use super::model::{Rules, Schema, Type};
 use super::types::is_json_integer;
-use crate::schema::Path;
 
 impl Schema {
     pub(super) fn check_number(&self, number: &Number, path: &Path<'_>) -> Findings {

@@ -1,9 +1,9 @@
 //! What is left of an object when unknown fields are gone, and nulls that mean nothing.
 
+use keelson_formats::path::Path;
 use serde_json::{Map, Value};
 
 use super::model::{Additional, Schema};
-use crate::schema::Path;
 
 /// What every object has, whatever its schema says.
 pub const METADATA: [&str; 3] = ["apiVersion", "kind", "metadata"];

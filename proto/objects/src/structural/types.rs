@@ -1,11 +1,11 @@
 //! Whether a value is of the type that its schema names.
 
+use keelson_formats::path::Path;
 use serde_json::Value;
 
 use super::failure::mistyped;
 use super::model::Schema;
 use crate::field::FieldError;
-use crate::schema::Path;
 
 impl Schema {
     /// As messages name it; empty where the schema does not say.

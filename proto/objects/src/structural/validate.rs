@@ -3,6 +3,7 @@
 //! Clients and people know the texts, so they are upstream's to the letter, also where a better one could be thought of. The
 //! errors of an object come in the order of its schema, which upstream leaves to chance.
 
+use keelson_formats::path::Path;
 use serde_json::{Map, Value};
 
 use super::failure::{Findings, about, invalid, not_allowed, required, too_long, too_many};
@@ -10,7 +11,6 @@ use super::formats;
 use super::model::{Additional, Rules, Schema};
 use super::old::OldItems;
 use crate::field::FieldError;
-use crate::schema::Path;
 
 impl Schema {
     /// What is wrong with the value. `old` is what an update replaces: what was wrong in it already may stay. `field` is where the

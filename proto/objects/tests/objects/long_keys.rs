@@ -1,6 +1,6 @@
 //! What is said of many mistakes below one long key is much smaller than that key so many times.
 
-use keelson_objects::schema::{Limits, parse_json};
+use keelson_formats::json::{Limits, parse_json};
 use keelson_objects::structural::Schema;
 use serde_json::{Value, json};
 

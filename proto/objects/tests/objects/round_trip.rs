@@ -1,9 +1,8 @@
 //! Properties of decoding and of the transcoder, over objects of every built-in kind made at random by schema.
 
+use keelson_formats::json::parse_json;
 use keelson_objects::protobuf;
-use keelson_objects::schema::{
-    FieldValidation, SchemaRef, Shape, Source, as_served, builtin, decode, default, parse_json,
-};
+use keelson_objects::schema::{FieldValidation, SchemaRef, Shape, Source, as_served, builtin, decode, default};
 use proptest::prelude::*;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};

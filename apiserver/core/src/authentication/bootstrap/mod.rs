@@ -2,16 +2,16 @@
 //!
 //! The tokens of `keelson token create` are something else: they are files on a server, and the API does not accept them.
 
-mod controller;
-mod token;
+pub mod token;
 
 use std::sync::Arc;
 
-pub(super) use controller::keep;
+use apiserver_storage::Store;
 use token::{NAMESPACE, SECRET_PREFIX, Token};
 
-use super::User;
-use crate::{cache::Cache, registry::Registry, storage::Store};
+use crate::cache::Cache;
+use crate::registry::Registry;
+use crate::user::User;
 
 /// Returns the user of a bootstrap token, or `None` unless it matches a valid Secret that allows authentication.
 #[keelson_process::boxed]

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use apiserver_validation::fields::Fields;
 use aws_lc_rs::{constant_time, hmac};
 use base64::Engine;
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD};
@@ -10,8 +11,8 @@ use jiff::Timestamp;
 use keelson_objects::meta;
 use serde_json::Value;
 
-use crate::authentication::{User, authenticated};
-use crate::fields::Fields;
+use crate::authentication::authenticated;
+use crate::user::User;
 
 /// The namespace of the bootstrap tokens' Secrets.
 pub const NAMESPACE: &str = "kube-system";

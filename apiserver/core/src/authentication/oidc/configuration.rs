@@ -1,8 +1,7 @@
 //! The file of `--authentication-config`: apiserver.config.k8s.io's AuthenticationConfiguration, the same in all its versions.
 
+use apiserver_validation::config_file;
 use serde::Deserialize;
-
-use crate::config_file;
 
 /// The `apiVersion`s that the file may have.
 const VERSIONS: [&str; 3] =

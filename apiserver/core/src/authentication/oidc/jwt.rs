@@ -2,12 +2,12 @@
 //!
 //! `jsonwebtoken`, which service account tokens use, lacks ES512.
 
+use apiserver_validation::fields::Fields;
 use aws_lc_rs::signature::{self, RsaParameters, RsaPublicKeyComponents, UnparsedPublicKey, VerificationAlgorithm};
-use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD};
+use base64::Engine;
+use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use clap::ValueEnum;
 use serde_json::Value;
-
-use crate::fields::Fields;
 
 /// By how much the issuer's clock may be ahead, as in go-oidc 2, which upstream uses. Its version 3 allows five minutes.
 const NOT_BEFORE_LEEWAY_SECONDS: f64 = 60.0;

@@ -1,10 +1,11 @@
 //! From the claims of a verified token to a user, with upstream's errors (plugin/pkg/authenticator/token/oidc).
 
+use apiserver_validation::fields::Fields;
 use serde_json::{Value, json};
 
 use super::expression::Expression;
-use crate::authentication::{CREDENTIAL_ID, User};
-use crate::fields::Fields;
+use crate::authentication::CREDENTIAL_ID;
+use crate::user::User;
 
 /// One issuer's compiled rules for validating claims and mapping them to a user.
 #[derive(Debug, Default)]

@@ -16,21 +16,22 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use apiserver_validation::config_file;
+use apiserver_validation::config_file::Error;
 use arc_swap::ArcSwap;
 use clap::ValueEnum;
-use futures::future::{join_all, try_join_all};
-use sha2::{Digest, Sha256};
-
 pub(super) use configuration::{Anonymous, ClaimRule, JwtAuthenticator};
 use configuration::{Configuration, Issuer};
+use futures::future::{join_all, try_join_all};
 pub(super) use jwt::Algorithm;
 use jwt::Jwt;
 use mapping::Mapping;
 use provider::Provider;
+use sha2::{Digest, Sha256};
 
-use super::{User, authenticated};
-use crate::config_file::{self, Error};
+use super::authenticated;
 use crate::expiring::Expiring;
+use crate::user::User;
 
 /// How often the configuration file and the age of the issuers' keys are checked.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use apiserver_validation::fields::Fields;
 use arc_swap::ArcSwapOption;
 use http::{Request, Response, header};
 use http_body_util::{BodyExt, Limited};
@@ -20,8 +21,7 @@ use url::{Position, Url};
 
 use super::configuration::Issuer;
 use super::jwt::{Algorithm, Jwt, Key};
-use crate::fields::Fields;
-use crate::reach::{Access, Client, Destination, body, in_words};
+use crate::outbound::{Access, Client, Destination, body, in_words};
 
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often the keys are fetched again, which bounds how long a withdrawn key is accepted while the issuer is reachable.

@@ -3,12 +3,12 @@
 
 use std::collections::HashSet;
 
+use apiserver_validation::{Errors, Path, names};
 use keelson_process::identity::Trust;
 
 use super::configuration::{ClaimRule, Configuration, Extra, Issuer, JwtAuthenticator, Prefixed};
 use super::expression::{Expression, Variable, selects};
 use super::mapping::{Mapping, Source};
-use crate::validation::{Errors, Path, names};
 
 const MAX_ISSUERS: usize = 64;
 const BOTH_SET_MESSAGE: &str = "claim and expression can't both be set";

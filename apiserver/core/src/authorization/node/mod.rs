@@ -12,17 +12,16 @@ mod uses;
 
 use std::sync::Arc;
 
+use apiserver_validation::pods::is_mirror;
 use keelson_objects::storage::snapshots;
 use keelson_objects::virtual_ips::{POOLS_NAME, POOLS_NAMESPACE};
-
-use super::{Attributes, Decision, Rule, components::with_discovery, policy};
-use crate::{
-    cache::{Cache, Entry},
-    pods::is_mirror,
-    registry::{Kind, Registry},
-    request_info::RequestInfo,
-};
 use uses::Use;
+
+use super::components::with_discovery;
+use super::{Decision, Rule, policy};
+use crate::cache::{Cache, Entry};
+use crate::registry::{Kind, Registry};
+use crate::request_info::{Attributes, RequestInfo};
 
 const NODE_LEASE_NAMESPACE: &str = "kube-node-lease";
 const NODE_NAME_FIELD: &str = "spec.nodeName";

@@ -1,11 +1,13 @@
 //! What an agent needs for the volumes of its pods.
 
-use keelson_objects::{meta, selector::label, storage::directories};
+use apiserver_validation::fields::Fields;
+use keelson_objects::meta;
+use keelson_objects::selector::label;
+use keelson_objects::storage::directories;
 use keelson_volume::Volume;
 use serde_json::Value;
 
 use super::{Attributes, NodeAuthorizer, Permission, Use, no_relationship_message};
-use crate::fields::Fields;
 
 /// The fields of a CSI volume that name Secrets for its node. Its other Secrets are for the driver's controller.
 const NODE_SECRET_FIELDS: [&str; 3] = ["nodeStageSecretRef", "nodePublishSecretRef", "nodeExpandSecretRef"];

@@ -1,9 +1,8 @@
 //! What a pod uses, by name.
 
+use apiserver_validation::fields::Fields;
+use apiserver_validation::pods::references;
 use serde_json::Value;
-
-use crate::fields::Fields;
-use crate::pods::references;
 
 /// A kind of object that a pod can refer to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

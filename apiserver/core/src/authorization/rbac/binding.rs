@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use apiserver_validation::fields::Fields;
 use serde_json::Value;
 
-use crate::{fields::Fields, user::User};
+use crate::user::User;
 
 /// A parsed RoleBinding or ClusterRoleBinding.
 #[derive(Debug)]

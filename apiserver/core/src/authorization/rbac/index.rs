@@ -1,17 +1,15 @@
 //! Bindings by subject, each with the rules of its role.
 
-use std::{
-    collections::{HashMap, HashSet},
-    sync::Arc,
-};
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
 
 use serde_json::Value;
 
-use super::{
-    super::{Attributes, Decision, Rights, Rule},
-    binding::{Binding, Reference, Subject},
-};
-use crate::{cache::Snapshot, user::User};
+use super::super::{Decision, Rights, Rule};
+use super::binding::{Binding, Reference, Subject};
+use crate::cache::Snapshot;
+use crate::request_info::Attributes;
+use crate::user::User;
 
 /// The parsed objects of one kind with their revisions, by their keys in the watch cache.
 struct Parsed<T>(HashMap<Box<str>, (i64, Arc<T>)>);

@@ -9,15 +9,14 @@ mod index;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use index::{Index, Objects};
 use parking_lot::Mutex;
 
-use super::{Attributes, Authorizer, Decision, GROUP, Rights};
-use crate::{
-    cache::{Cache, Snapshot},
-    registry::{Kind, Registry},
-    user::User,
-};
-use index::{Index, Objects};
+use super::{Authorizer, Decision, GROUP, Rights};
+use crate::cache::{Cache, Snapshot};
+use crate::registry::{Kind, Registry};
+use crate::request_info::Attributes;
+use crate::user::User;
 
 /// The four RBAC resources, in the order that [`Objects::read`] expects.
 const RESOURCES: [&str; 4] = ["clusterroles", "roles", "clusterrolebindings", "rolebindings"];

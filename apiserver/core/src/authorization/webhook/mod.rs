@@ -8,9 +8,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use sha2::{Digest, Sha256};
 
-pub(super) use self::{conditions::MatchConditions, review::Version};
+pub(super) use self::conditions::MatchConditions;
+pub(super) use self::review::Version;
 use super::{Outcome, Verdict};
-use crate::{expiring::Expiring, reach::ConfiguredWebhook, request_info::RequestInfo, user::User};
+use crate::expiring::Expiring;
+use crate::outbound::ConfiguredWebhook;
+use crate::request_info::RequestInfo;
+use crate::user::User;
 
 pub(super) const MAX_TIMEOUT: Duration = Duration::from_secs(30);
 const CACHE_CAPACITY: usize = 8192;

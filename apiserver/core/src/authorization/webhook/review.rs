@@ -1,12 +1,14 @@
 //! The SubjectAccessReview that a webhook is sent, and what its response means.
 
-use keelson_objects::selector::{field, label, label::Operator};
+use apiserver_validation::fields::FieldsMut;
+use keelson_objects::selector::label::Operator;
+use keelson_objects::selector::{field, label};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::authorization::{Outcome, Verdict};
-use crate::fields::FieldsMut;
-use crate::{request_info::RequestInfo, user::User};
+use crate::request_info::RequestInfo;
+use crate::user::User;
 
 /// The API version of the SubjectAccessReview that a webhook gets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, clap::ValueEnum)]

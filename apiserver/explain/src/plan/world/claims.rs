@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 
+use apiserver_validation::fields::{Fields, FieldsMut};
 use apiserver_validation::quantity_of;
 use apiserver_validation::storage::{class, is_default_class};
 use keelson_objects::meta;
@@ -11,7 +12,6 @@ use keelson_objects::storage::{ALIASES, BIND_COMPLETED, aliases, directories, si
 use serde_json::{Value, json};
 
 use super::World;
-use crate::fields::{Fields, FieldsMut};
 use crate::objects::{Ref, VOLUMES, group_and_kind, is_leaving, phase};
 
 const CLASSES: (&str, &str) = ("storage.k8s.io", "storageclasses");

@@ -1,11 +1,11 @@
 //! What a new pod needs beside a node with room, among the objects as the plan has left them.
 
+use apiserver_validation::fields::Fields;
 use keelson_objects::meta;
 use keelson_objects::status::StatusError;
 use serde_json::{Value, json};
 
 use super::{Provision, World};
-use crate::fields::Fields;
 use crate::model::{Config, Object as _, Pod, Volume, non_empty};
 use crate::objects::{CLAIMS, NODES, PODS, Ref, Resource, group_and_kind, is_leaving, mentions, node_of};
 use crate::plan::workloads::owner_of;

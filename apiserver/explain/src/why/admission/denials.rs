@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use apiserver_core::observed::{Access, Noted};
+use apiserver_core::user::User;
 use keelson_process::terminal::quoted;
 use keelson_wire::observation::Seen;
 use serde_json::{Value, json};
 
-use crate::user::User;
 use crate::why::prelude::*;
 
 /// With more, the names are taken to be of objects that come and go.

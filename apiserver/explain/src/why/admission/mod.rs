@@ -3,7 +3,7 @@
 pub mod denials;
 pub mod webhooks;
 
-use keelson_objects::quantity::Quantity;
+use keelson_formats::quantity::Quantity;
 
 use crate::why::prelude::*;
 

@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
+use apiserver_core::caller::Parameters;
+use apiserver_core::request_info::RequestInfo;
 use keelson_objects::network_policy::{Direction, Namespaces, Peer};
 use keelson_objects::status::{GroupResource, StatusError};
 
 use super::{host_firewall, ports};
-use crate::caller::Parameters;
 use crate::policies::{Connection, End, Verdict};
-use crate::request_info::RequestInfo;
 use crate::why::nodes;
 use crate::why::prelude::*;
 

@@ -2,16 +2,18 @@
 
 use std::future::ready;
 
+use apiserver_core::connection::{HttpRequest, Payload};
+use apiserver_core::response;
+use apiserver_core::response::{Build, Response};
 use async_trait::async_trait;
 use bytes::Bytes;
-use futures::{StreamExt, stream::LocalBoxStream};
+use futures::StreamExt;
+use futures::stream::LocalBoxStream;
 use http::{StatusCode, Version, header};
 use keelson_objects::status::StatusError;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use crate::connection::{HttpRequest, Payload};
-use crate::response::{self, Build, Response};
 use crate::streams::IN_FLIGHT;
 use crate::streams::link::{Gone, Link, Output};
 

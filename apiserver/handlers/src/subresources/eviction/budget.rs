@@ -1,12 +1,10 @@
 //! What a PodDisruptionBudget says of an eviction. Its controller keeps the numbers; an eviction takes one off, and names
 //! the pod, so that the controller does not count it as healthy while it is still there.
 
+use apiserver_validation::fields::{Fields, FieldsMut};
+use apiserver_validation::{conditions, selectors};
 use keelson_objects::status::{GroupResource, StatusError};
 use serde_json::{Value, json};
-
-use crate::conditions;
-use crate::fields::{Fields, FieldsMut};
-use crate::validation::selectors;
 
 const RESOURCE: GroupResource<'static> = GroupResource { group: "policy", resource: "poddisruptionbudget" };
 const VIOLATION: &str = "Cannot evict pod as it would violate the pod's disruption budget.";

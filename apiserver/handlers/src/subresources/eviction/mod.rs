@@ -8,18 +8,19 @@ mod volumes;
 
 use std::sync::Arc;
 
+use apiserver_core::cluster::Cluster;
+use apiserver_core::handler::Exchange;
+use apiserver_core::registry::Verb;
+use apiserver_core::request::{Body, Reply, Request};
+use apiserver_core::user::User;
+use apiserver_validation::conditions;
+use apiserver_validation::conditions::is_ready;
+use apiserver_validation::fields::{Fields, FieldsMut};
 use async_trait::async_trait;
 use keelson_objects::status::{GroupResource, Reason, StatusError};
 use keelson_objects::{meta, time};
 use keelson_volume::moves::ON_DRAIN;
 use serde_json::{Value, json};
-
-use crate::cluster::Cluster;
-use crate::conditions::{self, is_ready};
-use crate::fields::{Fields, FieldsMut};
-use crate::registry::{Exchange, Verb};
-use crate::request::{Body, Reply, Request};
-use crate::user::User;
 use surge::Surge;
 
 /// How often a pod may change between being read and being deleted.

@@ -1,14 +1,13 @@
 //! Holds an eviction back until the pod's local volumes have been copied to another node, where an annotation asks for that.
 
+use apiserver_core::cluster::Cluster;
+use apiserver_core::request::Request;
+use apiserver_validation::fields::Fields;
 use keelson_objects::status::StatusError;
 use keelson_objects::{meta, time};
 use keelson_volume::Volume;
 use keelson_volume::moves::{self, FOR_DRAIN, REQUEST};
 use serde_json::Value;
-
-use crate::cluster::Cluster;
-use crate::fields::Fields;
-use crate::request::Request;
 
 const VOLUMES: &str = "persistentvolumes";
 /// For this long after a move has failed, evictions report the failure and do not ask for another move.

@@ -1,11 +1,11 @@
 //! The rules of the sources `clusterTrustBundle` and `podCertificate` of a projected volume. Each returns the paths of its files.
 
+use apiserver_validation::fields::Fields;
+use apiserver_validation::{Errors, Path, selectors};
 use serde_json::Value;
 
 use super::file_path;
-use crate::fields::Fields;
 use crate::signers;
-use crate::validation::{Errors, Path, selectors};
 
 const KEY_TYPES: [&str; 6] = ["RSA3072", "RSA4096", "ECDSAP256", "ECDSAP384", "ECDSAP521", "ED25519"];
 

@@ -3,12 +3,12 @@
 
 use std::sync::LazyLock;
 
+use apiserver_validation::fields::Fields;
+use apiserver_validation::{Errors, Path, files, names};
 use regex::Regex;
 use serde_json::Value;
 
 use super::need;
-use crate::fields::Fields;
-use crate::validation::{Errors, Path, files, names};
 
 pub fn git_repo(source: &Value, _: &Value, path: &Path, errors: &mut Errors) {
     need(source, &["repository"], path, errors);

@@ -5,11 +5,11 @@ mod legacy;
 
 use std::collections::HashMap;
 
+use apiserver_validation::fields::Fields;
+use apiserver_validation::{Errors, Path, claims, files, meta, names, quantity_of};
 use serde_json::Value;
 
 use super::downward;
-use crate::fields::Fields;
-use crate::validation::{Errors, Path, claims, files, meta, names, quantity_of};
 
 /// A pod's volumes by name.
 #[derive(Default)]

@@ -3,10 +3,9 @@
 use std::collections::{HashMap, HashSet};
 use std::fmt;
 
+use apiserver_validation::fields::Fields;
+use apiserver_validation::{Path, quantity_of};
 use serde_json::Value;
-
-use crate::fields::Fields;
-use crate::validation::{Path, quantity_of};
 
 const LISTS: [&str; 2] = ["initContainers", "containers"];
 /// How many earlier ports of the same number one is compared with: else the work grows with the square of a request.

@@ -2,10 +2,9 @@
 
 use std::fmt::Arguments;
 
+use apiserver_validation::Path;
+use apiserver_validation::fields::Fields;
 use serde_json::Value;
-
-use crate::fields::Fields;
-use crate::validation::Path;
 
 const OLD_NODE_LABELS: [(&str, &str); 6] = [
     ("beta.kubernetes.io/arch", r#"deprecated since v1.14; use "kubernetes.io/arch" instead"#),

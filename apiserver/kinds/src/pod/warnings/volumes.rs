@@ -2,11 +2,11 @@
 
 use std::fmt;
 
+use apiserver_validation::Path;
+use apiserver_validation::fields::Fields;
 use serde_json::Value;
 
-use crate::fields::Fields;
 use crate::persistent_volume_claim as claims;
-use crate::validation::Path;
 
 /// The field, how warnings spell it, and what became of it.
 const OLD_TYPES: [(&str, &str, &str); 9] = [

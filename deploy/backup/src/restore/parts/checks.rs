@@ -6,7 +6,7 @@ use keelson_cli::{Error, Result};
 use keelson_client::storage::class_of_claim;
 use keelson_client::{Client, ListOptions};
 use keelson_copier::Size;
-use keelson_objects::quantity::Quantity;
+use keelson_formats::quantity::Quantity;
 use keelson_supervisor::cluster::Layout;
 use keelson_supervisor::requests::retried;
 use reqwest::Method;

@@ -3,7 +3,11 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use base64::{Engine, prelude::BASE64_STANDARD};
+use apiserver_validation::config_file;
+use apiserver_validation::config_file::Error;
+use apiserver_validation::fields::Fields;
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use http::{HeaderValue, Request, header};
 use keelson_formats::host::without_brackets;
@@ -11,10 +15,7 @@ use keelson_process::identity::{TlsMaterial, Trust};
 use serde_json::Value;
 use url::{Position, Url};
 
-use super::webhook::receive;
-use super::{Access, Client, Destination, body, complaint, in_words};
-use crate::config_file::{self, Error};
-use crate::fields::Fields;
+use super::{Access, Client, Destination, body, complaint, in_words, receive};
 
 /// Upstream's defaults: five attempts, and each pause is half as long again as the one before.
 const ATTEMPTS: u32 = 5;

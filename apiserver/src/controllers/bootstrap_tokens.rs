@@ -5,17 +5,19 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base64::{Engine, prelude::BASE64_STANDARD};
+use apiserver_core::authentication::bootstrap::token;
+use apiserver_core::authentication::bootstrap::token::{NAMESPACE, SECRET_TYPE, Token};
+use apiserver_core::certificates::bundle;
+use apiserver_core::cluster::Cluster;
+use apiserver_core::registry::{Kind, Verb};
+use apiserver_core::request::Request;
+use apiserver_validation::fields::Fields;
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
 use jiff::Timestamp;
-use keelson_objects::{meta, status::StatusError};
+use keelson_objects::meta;
+use keelson_objects::status::StatusError;
 use serde_json::{Value, json};
-
-use super::token::{self, NAMESPACE, SECRET_TYPE, Token};
-use crate::certificates::bundle;
-use crate::cluster::Cluster;
-use crate::fields::Fields;
-use crate::registry::{Kind, Verb};
-use crate::request::Request;
 
 const PUBLIC_NAMESPACE: &str = "kube-public";
 const CLUSTER_INFO: &str = "cluster-info";

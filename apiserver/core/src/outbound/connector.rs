@@ -3,7 +3,7 @@
 use std::io;
 use std::net::IpAddr;
 use std::pin::Pin;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -19,32 +19,35 @@ use tokio_rustls::TlsConnector;
 use tower::Service;
 
 use super::destination::Destination;
-use super::pods;
-use crate::cluster::{Cluster, Requests};
 
 /// As Go's dialers wait, whose clients are tuned for it.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
+pub trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
+
+/// Opens connections to pods.
+#[async_trait::async_trait]
+pub trait PodDialer: Send + Sync {
+    async fn connect(&self, namespace: &str, name: &str, port: u16) -> io::Result<Box<dyn Io>>;
+}
 
 #[derive(Clone)]
 pub struct Connector {
-    /// The server owns its clients, and not they it.
-    cluster: Option<Weak<dyn Requests>>,
+    pods: Option<Arc<dyn PodDialer>>,
     tls: Option<(Arc<ClientConfig>, ServerName<'static>)>,
     /// The common name that the server's certificate must have.
     peer: Option<Arc<str>>,
 }
 
 impl Connector {
-    /// Without a cluster it reaches hosts only.
+    /// Without a dialer for pods, it reaches hosts only.
     pub fn new(
-        cluster: Option<&Cluster>,
+        pods: Option<Arc<dyn PodDialer>>,
         tls: Option<(Arc<ClientConfig>, ServerName<'static>)>,
         peer: Option<&str>,
     ) -> Connector {
-        Connector { cluster: cluster.map(|cluster| Arc::downgrade(&cluster.0)), tls, peer: peer.map(Arc::from) }
+        Connector { pods, tls, peer: peer.map(Arc::from) }
     }
 
     async fn connect(self, uri: Uri) -> io::Result<TokioIo<Stream>> {
@@ -68,16 +71,15 @@ impl Connector {
 
     /// Returns false for the cluster's own processes and for the hosts of this server's configuration, which must not depend on the tunnel.
     fn is_for_others(&self) -> bool {
-        self.cluster.is_some() && self.peer.is_none()
+        self.pods.is_some() && self.peer.is_none()
     }
 
     async fn dial(&self, uri: &Uri) -> io::Result<Stream> {
         let destination = Destination::of_uri(uri).ok_or_else(|| io::Error::other(format!("{uri} leads nowhere")))?;
         match destination {
             Destination::Pod { namespace, name, port } => {
-                let cluster = self.cluster.as_ref().and_then(Weak::upgrade);
-                let cluster = cluster.ok_or_else(|| io::Error::other("the server is stopping"))?;
-                Ok(Stream(Box::new(pods::connect(&Cluster(cluster), &namespace, &name, port).await?)))
+                let pods = self.pods.as_ref().ok_or_else(|| io::Error::other("this client reaches no pods"))?;
+                Ok(Stream(pods.connect(&namespace, &name, port).await?))
             }
             // An endpoint or a node's port may be served in plain text. A name is reached only by TLS.
             Destination::Host { host, port } if self.is_for_others() && host.parse::<IpAddr>().is_ok() => {

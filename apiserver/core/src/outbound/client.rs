@@ -14,9 +14,7 @@ use keelson_process::identity::{TlsMaterial, Trust};
 use parking_lot::Mutex;
 use rustls::pki_types::ServerName;
 
-use super::connector::Connector;
-use super::pods::PodNetwork;
-use crate::cluster::Cluster;
+use super::connector::{Connector, PodDialer};
 
 /// Clients that are kept. One that goes is made again when it is needed.
 const CLIENTS: usize = 256;
@@ -64,13 +62,9 @@ impl Client {
     }
 }
 
+/// The pool of clients. The one that was used last stands last.
 #[derive(Default)]
-pub struct Reach {
-    /// The one used last stands last.
-    clients: Mutex<Vec<Kept>>,
-    /// None: pods are reached only through their agents.
-    pub(super) pod_network: Option<PodNetwork>,
-}
+pub struct Clients(Mutex<Vec<Kept>>);
 
 struct Kept {
     access: Access,
@@ -80,34 +74,22 @@ struct Kept {
     client: Client,
 }
 
-impl Reach {
-    pub fn new(pod_network: Option<PodNetwork>) -> Reach {
-        Reach { clients: Mutex::default(), pod_network }
-    }
-
-    /// `own` is what this process shows of itself, if anything.
-    ///
-    /// # Errors
-    /// What is wrong with the names or the certificates, in words.
-    pub fn client(&self, cluster: &Cluster, access: &Access, own: Option<&TlsMaterial>) -> Result<Client, String> {
-        self.client_of(cluster, access, own, None)
-    }
-
-    /// The same for a server whose certificate must have `peer` as its common name.
-    pub fn client_of(
+impl Clients {
+    /// Returns the client for these names and certificates, or what is wrong with them.
+    pub fn get(
         &self,
-        cluster: &Cluster,
+        pods: Arc<dyn PodDialer>,
         access: &Access,
         own: Option<&TlsMaterial>,
         peer: Option<&str>,
     ) -> Result<Client, String> {
-        let mut clients = self.clients.lock();
+        let mut clients = self.0.lock();
         let shown = own.map_or(&[][..], |own| &own.certificate);
         let is_same = |kept: &Kept| kept.access == *access && kept.shown == shown && kept.peer.as_deref() == peer;
         let kept = match clients.iter().position(is_same) {
             Some(index) => clients.remove(index),
             None => Kept {
-                client: connecting(Some(cluster), access, own, peer)?,
+                client: connecting(Some(pods), access, own, peer)?,
                 access: access.clone(),
                 shown: shown.to_vec(),
                 peer: peer.map(str::to_owned),
@@ -123,7 +105,7 @@ impl Reach {
 }
 
 fn connecting(
-    cluster: Option<&Cluster>,
+    pods: Option<Arc<dyn PodDialer>>,
     access: &Access,
     own: Option<&TlsMaterial>,
     peer: Option<&str>,
@@ -140,6 +122,6 @@ fn connecting(
         .pool_timer(TokioTimer::new())
         .pool_idle_timeout(IDLE_TIME)
         .pool_max_idle_per_host(IDLE)
-        .build(Connector::new(cluster, tls, peer));
+        .build(Connector::new(pods, tls, peer));
     Ok(Client(client))
 }
