@@ -6,7 +6,7 @@
 use std::path::Path;
 use std::process::ExitCode;
 
-use apiserver_core::registry::Registry;
+use apiserver_registry::Registry;
 use apiserver_storage::encryption::check::{Check, Finding};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

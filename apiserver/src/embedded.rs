@@ -4,18 +4,18 @@
 
 use std::sync::Arc;
 
-use apiserver_core::authorization::Modes;
-use apiserver_core::cache::{Cache, Memory};
-use apiserver_core::metrics::Metrics;
-use apiserver_core::pipeline::{Limits, Pipeline};
-use apiserver_core::registry::Registry;
-use apiserver_core::user::User;
+use apiserver_auth::authorization::Modes;
+use apiserver_cache::{Cache, Memory};
 use apiserver_listeners::gate::Gate;
 use apiserver_listeners::grpc::calls::Calls;
+use apiserver_pipeline::metrics::Metrics;
+use apiserver_pipeline::{Limits, Pipeline};
+use apiserver_registry::Registry;
+use apiserver_registry::user::User;
 use apiserver_storage::{Endpoints, Store, StoreTls};
 use futures::stream::BoxStream;
+use keelson_grpc::api::{CallRequest, CallResponse, WatchRequest, WatchResponse};
 use keelson_process::{BoxError, Process};
-use keelson_wire::api::{CallRequest, CallResponse, WatchRequest, WatchResponse};
 use tonic::transport::{Channel, Endpoint};
 
 use crate::Options;

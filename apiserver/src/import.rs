@@ -10,11 +10,10 @@ use std::collections::{BTreeSet, HashSet};
 use std::io::BufRead;
 use std::process::ExitCode;
 
-use apiserver_core::registry::Registry;
-use apiserver_core::{cache, pipeline};
+use apiserver_registry::Registry;
 use apiserver_storage::{Store, Write};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use keelson_objects::{meta, schema, time};
+use keelson_objects::{meta, time};
 use keelson_process::BoxError;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -60,7 +59,8 @@ pub(crate) async fn load(store: &Store) -> Result<(), BoxError> {
     let lines = keelson_process::spawn_blocking(|| read(std::io::stdin().lock())).await??;
     let free_bytes = Semaphore::new(CONCURRENT_BYTES);
     let create = async |(key, object): (String, Value)| {
-        let value = if object.get("metadata").is_some() { cache::encode(&object) } else { object.to_string().into() };
+        let value =
+            if object.get("metadata").is_some() { apiserver_cache::encode(&object) } else { object.to_string().into() };
         drop(object);
         let reserving = free_bytes.acquire_many(value.len().min(CONCURRENT_BYTES) as u32);
         let _reserved = reserving.await.expect("the semaphore is never closed");
@@ -93,12 +93,12 @@ fn convert(mut lines: Vec<Line>) -> Converted {
             continue;
         };
         let title = format!("{} {}", kind.kind, meta::key(&object));
-        if let Err(error) = pipeline::conform(&kind, "", &mut object) {
+        if let Err(error) = apiserver_pipeline::conform(&kind, "", &mut object) {
             converted.losses.insert(format!("{title} is left out: {error}"));
             continue;
         }
-        if let Some(schema) = schema::builtin().kind(group, version, &kind.kind) {
-            let dropped = schema::drop_disabled(&mut object, None, schema).into_iter();
+        if let Some(schema) = apiserver_schema::builtin().kind(group, version, &kind.kind) {
+            let dropped = apiserver_schema::drop_disabled(&mut object, None, schema).into_iter();
             converted
                 .losses
                 .extend(dropped.map(|path| format!("{title} loses {path}: Keelson does not support this field.")));

@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use apiserver_core::{authentication, authorization};
+use apiserver_auth::{authentication, authorization};
 use apiserver_listeners::gate;
 use apiserver_storage::encryption;
 use clap::{ArgAction, Parser};
@@ -163,7 +163,7 @@ pub struct Options {
 
     /// Ports for Services of the types NodePort and LoadBalancer, with both ends.
     #[arg(long, value_name = "FIRST-LAST", default_value_t)]
-    pub(crate) service_node_port_range: apiserver_core::port_range::PortRange,
+    pub(crate) service_node_port_range: apiserver_registry::port_range::PortRange,
 
     #[command(flatten)]
     pub(crate) authentication: authentication::flags::Flags,
@@ -199,7 +199,7 @@ pub struct Options {
     /// Where this server has routes to pods: `host`, or the file of a network namespace. Without it, webhooks, extension API servers and
     /// proxies reach pods only through their node agents
     #[arg(long, value_name = "host|PATH")]
-    pub(crate) pod_network: Option<apiserver_core::settings::PodNetwork>,
+    pub(crate) pod_network: Option<apiserver_cluster::settings::PodNetwork>,
 
     #[command(flatten)]
     pub(crate) monitoring: apiserver_listeners::monitoring::Flags,

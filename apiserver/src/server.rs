@@ -6,19 +6,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apiserver_admission::quota;
-use apiserver_core::authentication::{Authenticator, Issuer, Verifier};
-use apiserver_core::authorization::Modes;
-use apiserver_core::cache::{Cache, Memory};
-use apiserver_core::cluster::Shared;
-use apiserver_core::metrics::Metrics;
-use apiserver_core::pipeline::{Limits, Pipeline};
-use apiserver_core::registry::Registry;
-use apiserver_core::settings::{Settings, Trusted};
+use apiserver_auth::authentication::{Authenticator, Issuer, Verifier};
+use apiserver_auth::authorization::Modes;
+use apiserver_cache::{Cache, Memory};
+use apiserver_cluster::Shared;
+use apiserver_cluster::settings::{Settings, Trusted};
 use apiserver_explain::Explain;
 use apiserver_handlers::aggregation;
 use apiserver_listeners::gate::Gate;
 use apiserver_listeners::monitoring;
 use apiserver_listeners::monitoring::Monitoring;
+use apiserver_pipeline::metrics::Metrics;
+use apiserver_pipeline::{Limits, Pipeline};
+use apiserver_registry::Registry;
 use apiserver_storage::encryption::{Encryption, StoredResource};
 use apiserver_storage::{Endpoints, Store, StoreTls};
 use futures::StreamExt as _;
@@ -302,7 +302,7 @@ fn node_client(options: &Options) -> Option<TlsFiles> {
 mod tests {
     #[test]
     fn exactly_the_virtual_kinds_and_the_special_subresources_have_handlers() {
-        use apiserver_core::registry::Action;
+        use apiserver_registry::Action;
 
         let handlers = apiserver_handlers::all();
         for kind in apiserver_kinds::all() {

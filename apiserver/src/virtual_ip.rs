@@ -3,9 +3,9 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use keelson_failover::{Fitness, Speaker};
 use keelson_process::health::Health;
 use keelson_process::identity::TlsFiles;
+use keelson_virtual_ip::{Fitness, Speaker};
 
 const CHECK_HEALTH_EVERY: Duration = Duration::from_millis(500);
 

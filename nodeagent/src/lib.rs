@@ -1,6 +1,5 @@
 //! The node agent: registers its node, runs the pods that are bound to it on containerd, and reports on both.
 
-mod cri;
 mod eviction;
 mod fencing;
 #[cfg(test)]
@@ -12,9 +11,6 @@ pub mod node;
 mod options;
 mod process;
 mod run;
-mod server;
 mod shutdown;
-mod usage;
-mod volumes;
 
 pub use process::process;

@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use bytes::{BufMut as _, BytesMut};
 use futures::Stream;
-use keelson_wire::etcdserverpb::{ResponseHeader, SnapshotResponse};
-use keelson_wire::raft::Record;
+use keelson_grpc::etcdserverpb::{ResponseHeader, SnapshotResponse};
+use keelson_grpc::raft::Record;
 use prost::Message as _;
 use sha2::{Digest as _, Sha256};
 use tokio::sync::mpsc;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use keelson_wire::raft as wire;
+use keelson_grpc::raft as wire;
 use sha2::{Digest as _, Sha256};
 
 use crate::Error;

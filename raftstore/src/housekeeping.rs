@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use keelson_grpc::etcdserverpb::{AlarmType, CompactionRequest};
+use keelson_grpc::raft as wire;
+use keelson_grpc::raft::command::Change;
 use keelson_process::BoxError;
 use keelson_process::supervision::Actor;
-use keelson_wire::etcdserverpb::{AlarmType, CompactionRequest};
-use keelson_wire::raft as wire;
-use keelson_wire::raft::command::Change;
 use tokio::time::Instant;
 
 use crate::defragmentation::AutoDefragmentation;

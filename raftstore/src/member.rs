@@ -5,15 +5,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use keelson_grpc::etcdserverpb::AlarmType;
+use keelson_grpc::raft as wire;
+use keelson_grpc::raft::command::Change;
 use keelson_process::descriptors::raise_limit;
 use keelson_process::identity::{ClientAuth, TlsFiles};
 use keelson_process::supervision::{Spec, supervise};
 use keelson_process::{Process, Shutdown, supervised};
-use keelson_wire::etcdserverpb::AlarmType;
-use keelson_wire::raft as wire;
-use keelson_wire::raft::command::Change;
 
-use crate::Error;
 use crate::housekeeping::{Housekeeper, Retention};
 use crate::listeners::{Endpoint, EndpointTls, Entrance, Guests, Handler, ListenAddress, Requests, Services, listen};
 use crate::mvcc::Limits;
@@ -22,7 +21,7 @@ use crate::promises::Promises;
 use crate::raft::leases::{Expirer, Leases};
 use crate::raft::{Consensus, Dialer, PeerService, PeerTls, Settings};
 use crate::repair::{self, Opened, Opening, RecordFile, RepairService};
-use crate::watch;
+use crate::{Error, watch};
 
 const DEFAULT_QUOTA: u64 = 2 << 30;
 /// Connections at the peer listener, at most, and no more than an eighth of the files that may be open: each of the others has

@@ -14,7 +14,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use keelson_wire::raft as wire;
+use keelson_grpc::raft as wire;
 
 use crate::Error;
 use crate::disk::Identity;

@@ -5,12 +5,12 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use keelson_fencing::voter::{Ledger, Position};
-use keelson_wire::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
-use keelson_wire::etcdserverpb::{Compare, PutRequest, RequestOp, TxnRequest, request_op};
-use keelson_wire::promises::promises_server::{self, PromisesServer};
-use keelson_wire::promises::{Promise, RenewRequest, RevokeRequest, RevokeResponse, Statement, SurveyRequest};
-use keelson_wire::raft::Command;
-use keelson_wire::raft::command::Change;
+use keelson_grpc::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
+use keelson_grpc::etcdserverpb::{Compare, PutRequest, RequestOp, TxnRequest, request_op};
+use keelson_grpc::promises::promises_server::{self, PromisesServer};
+use keelson_grpc::promises::{Promise, RenewRequest, RevokeRequest, RevokeResponse, Statement, SurveyRequest};
+use keelson_grpc::raft::Command;
+use keelson_grpc::raft::command::Change;
 use parking_lot::Mutex;
 use tonic::{Request, Response, Status};
 

@@ -1,6 +1,6 @@
 //! What the store refuses, in etcd's words: codes and texts are part of its API, and clients match on them.
 
-use keelson_wire::raft as wire;
+use keelson_grpc::raft as wire;
 use tonic::{Code, Status};
 
 /// One rejection of a request. It changes nothing.

@@ -9,15 +9,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 
+pub(crate) use claims::ClaimWrites;
 use k8s_openapi::api::core::v1::{Binding, ObjectReference, PersistentVolume, PersistentVolumeClaim, Pod};
 use keelson_client::events::{EventRecorder, EventType};
 use keelson_client::{Cached, Client, DeleteOptions, Error, Patch, reference, trace};
-use keelson_objects::storage::{BOUND_BY_CONTROLLER, SELECTED_NODE};
 use keelson_objects::time;
 use keelson_process::supervision::caught;
+use keelson_volumes::storage::{BOUND_BY_CONTROLLER, SELECTED_NODE};
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 use tracing::{Instrument, Span};
+use words::{limited, status_patch};
 
 use crate::cluster::PodInfo;
 use crate::extenders::{self, Advice, Choice, Extender};
@@ -25,8 +27,6 @@ use crate::filters::volumes::Plan;
 use crate::metrics::Counts;
 use crate::preempt::{Candidate, Offer};
 use crate::reservations::Written;
-pub(crate) use claims::ClaimWrites;
-use words::{limited, status_patch};
 
 /// Requests that are under way at once; one connection carries them all.
 const CONCURRENT: usize = 128;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use keelson_client::storage::{claim_of, is_bound, is_reachable, volume_name};
 use keelson_client::{Cached, ObjectKey, annotation, is_later};
-use keelson_objects::storage::SELECTED_NODE;
+use keelson_volumes::storage::SELECTED_NODE;
 use tokio::time::Instant;
 use tracing::Span;
 
@@ -163,7 +163,7 @@ mod tests {
     fn claim(version: &str, more: Value) -> Arc<PersistentVolumeClaim> {
         let mut claim =
             json!({"metadata": {"name": "data", "namespace": "default", "resourceVersion": version}, "spec": {}});
-        keelson_objects::patch::merge_patch(&mut claim, &more);
+        keelson_objects::value::merge_patch(&mut claim, &more);
         Arc::new(serde_json::from_value(claim).expect("a claim"))
     }
 

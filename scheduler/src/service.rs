@@ -12,14 +12,16 @@ mod storage;
 use std::sync::Arc;
 use std::time::Duration;
 
+use consulting::{Line, Reply};
+pub(crate) use devices::DeviceCaches;
 use k8s_openapi::api::core::v1::{Namespace, Node, PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::api::storage::v1::{CSIDriver, CSINode, CSIStorageCapacity, StorageClass};
 use keelson_client::informer::Informer;
 use keelson_client::{Error, ObjectKey};
-use keelson_objects::storage::sized::Room;
 use keelson_process::BoxError;
 use keelson_process::supervision::Actor;
+use keelson_volumes::storage::sized::Room;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::Instant;
 
@@ -31,8 +33,6 @@ use crate::outcome::{ClaimWrites, Outcomes};
 use crate::profile::Profiles;
 use crate::queue::Queue;
 use crate::reservations::{Reservations, Written};
-use consulting::{Line, Reply};
-pub(crate) use devices::DeviceCaches;
 
 /// Decisions in one go, before other messages get their turn.
 const BATCH: usize = 64;

@@ -2,8 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
+use keelson_harness::Result;
 use keelson_process::identity::TlsFiles;
-use keelson_tests::harness::Result;
 use rcgen::{CertificateParams, DnType, Issuer, KeyPair};
 
 pub struct Authority {

@@ -11,7 +11,7 @@ use std::path::Path;
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
-use keelson_tests::harness::Result;
+use keelson_harness::Result;
 use mio::{Events, Interest, Poll, Token};
 
 /// As long as an event of a small ConfigMap.

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::thread;
 
-use keelson_tests::harness::Result;
+use keelson_harness::Result;
 use nix::sched::{CloneFlags, setns};
 
 /// Runs the work on a thread of its own inside a network namespace. What it opens stays there.

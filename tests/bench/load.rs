@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use http::Method;
-use keelson_tests::harness::Result;
+use keelson_harness::Result;
 
 use crate::connection::Server;
 use crate::plain::PlainConnection;
@@ -70,7 +70,7 @@ pub async fn closed_loop_on(
                     times.push(begin.elapsed());
                 }
             }
-            Ok::<_, keelson_tests::harness::Failure>((times, count))
+            Ok::<_, keelson_harness::Failure>((times, count))
         }));
     }
     let mut times = Vec::new();

@@ -23,8 +23,8 @@ mod wires;
 use std::path::PathBuf;
 
 use clap::Parser;
+use keelson_harness::{Cluster, Network, Result, Shape};
 use keelson_process::allocator;
-use keelson_tests::harness::{Cluster, Network, Result, Shape};
 
 #[global_allocator]
 static ALLOCATOR: allocator::Fast = allocator::Fast;
@@ -87,10 +87,8 @@ fn main() -> Result<()> {
     let root = options.root.clone().unwrap_or_else(|| directory.path().to_owned());
     let mut cluster = Cluster::at(&root)?;
     if own {
-        cluster.up(
-            Shape { nodes: 1, members: 1, network: Network::Namespaces },
-            &keelson_tests::scenarios::test_flags(),
-        )?;
+        cluster
+            .up(Shape { nodes: 1, members: 1, network: Network::Namespaces }, &keelson_e2e::scenarios::test_flags())?;
     } else {
         cluster.keep();
     }

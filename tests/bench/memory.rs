@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use keelson_tests::harness::{Cluster, Result};
+use keelson_harness::{Cluster, Result};
 
 /// The sum over the processes whose names start with a prefix, in MB of 2^20 bytes.
 pub fn megabytes(cluster: &Cluster, prefixes: &[&str]) -> Result<f64> {

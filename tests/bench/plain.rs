@@ -2,7 +2,7 @@
 //! part of every number; an HTTP library's was a fifth of a lone create's time.
 
 use http::Method;
-use keelson_tests::harness::Result;
+use keelson_harness::Result;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use crate::connection::Server;

@@ -20,7 +20,7 @@ mod wireguard;
 pub mod workloads;
 pub mod writes;
 
-use keelson_tests::harness::{Cluster, Registry, Result, busybox};
+use keelson_harness::{Cluster, Registry, Result, busybox};
 use nix::sys::signal::Signal;
 
 use crate::connection::Server;

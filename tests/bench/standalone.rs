@@ -3,7 +3,7 @@
 use std::net::TcpListener;
 use std::path::Path;
 
-use keelson_tests::harness::{Background, Result, program};
+use keelson_harness::{Background, Result, program};
 use tempfile::TempDir;
 
 use crate::authority::Authority;

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use http::Method;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use keelson_tests::harness::Result;
+use keelson_harness::Result;
 use serde_json::Value;
 
 use crate::connection::{Connection, Server};

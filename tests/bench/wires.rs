@@ -7,7 +7,7 @@ use std::io::{self, BufRead as _, Read, Write as _};
 use std::time::{Duration, Instant};
 
 use http::Method;
-use keelson_tests::harness::Result;
+use keelson_harness::Result;
 use mio::{Events, Interest, Poll, Token};
 use tokio_rustls::rustls::ClientConnection;
 

@@ -1,7 +1,7 @@
 //! AlwaysDeny: every write is refused. Upstream keeps it for tests.
 
-use apiserver_core::pipeline::{Attributes, Operation, Plugin};
-use apiserver_core::registry::Kind;
+use apiserver_pipeline::{Attributes, Operation, Plugin};
+use apiserver_registry::Kind;
 use async_trait::async_trait;
 use keelson_objects::status::StatusError;
 

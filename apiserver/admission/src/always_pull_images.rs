@@ -4,8 +4,8 @@
 
 use std::collections::HashSet;
 
-use apiserver_core::pipeline::{Attributes, Operation, Plugin};
-use apiserver_core::registry::Kind;
+use apiserver_pipeline::{Attributes, Operation, Plugin};
+use apiserver_registry::Kind;
 use apiserver_validation::fields::Fields;
 use apiserver_validation::pods::references::CONTAINER_LISTS;
 use async_trait::async_trait;

@@ -1,7 +1,7 @@
 //! AdmissionRequest: what webhooks and policies learn of a request.
 
-use apiserver_core::pipeline::Attributes;
-use apiserver_core::registry::Kind;
+use apiserver_pipeline::Attributes;
+use apiserver_registry::Kind;
 use keelson_objects::meta;
 use keelson_objects::status::StatusError;
 use serde_json::{Value, json};

@@ -7,10 +7,9 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use apiserver_core::cache;
-use apiserver_core::cache::Entry;
-use apiserver_core::cluster::Cluster;
-use apiserver_core::registry::Kind;
+use apiserver_cache::Entry;
+use apiserver_cluster::Cluster;
+use apiserver_registry::Kind;
 use keelson_objects::meta;
 use keelson_objects::status::StatusError;
 use serde_json::Value;
@@ -26,7 +25,8 @@ pub struct Assumed(HashMap<(String, String), BTreeMap<String, Arc<Entry>>>);
 impl Assumed {
     pub fn insert(&mut self, kind: &Kind, object: &Value) -> Result<(), StatusError> {
         let key = kind.relative_key(meta::namespace(object), meta::name(object));
-        let entry = cache::decode(kind, &key, &cache::encode(object), 0).map_err(StatusError::internal)?;
+        let entry =
+            apiserver_cache::decode(kind, &key, &apiserver_cache::encode(object), 0).map_err(StatusError::internal)?;
         let objects = self.0.entry((kind.group.to_string(), kind.resource.to_string())).or_default();
         objects.insert(key, Arc::new(entry));
         Ok(())

@@ -1,8 +1,8 @@
 //! CertificateSigning: who changes a request's status needs the verb `sign` on its signer.
 
-use apiserver_core::certificates::{is_request, permit};
-use apiserver_core::pipeline::{Attributes, Operation, Plugin};
-use apiserver_core::registry::Kind;
+use apiserver_cluster::certificates::{is_request, permit};
+use apiserver_pipeline::{Attributes, Operation, Plugin};
+use apiserver_registry::Kind;
 use apiserver_validation::fields::{Fields, same_as};
 use async_trait::async_trait;
 use keelson_objects::status::StatusError;

@@ -1,10 +1,10 @@
 //! CertificateSubjectRestriction: nobody asks for a certificate of `system:masters`, whose rights cannot be taken back.
 
-use apiserver_core::certificates::signers::CLIENT;
-use apiserver_core::certificates::{SigningRequest, is_request};
-use apiserver_core::pipeline::{Attributes, Operation, Plugin};
-use apiserver_core::registry::Kind;
-use apiserver_core::user::User;
+use apiserver_cluster::certificates::signers::CLIENT;
+use apiserver_cluster::certificates::{SigningRequest, is_request};
+use apiserver_pipeline::{Attributes, Operation, Plugin};
+use apiserver_registry::Kind;
+use apiserver_registry::user::User;
 use apiserver_validation::fields::Fields;
 use async_trait::async_trait;
 use keelson_objects::status::StatusError;

@@ -1,8 +1,8 @@
 //! ClusterTrustBundleAttest: writing the ClusterTrustBundle of a signer takes the verb `attest` on that signer.
 
-use apiserver_core::certificates::{GROUP, permit};
-use apiserver_core::pipeline::{Attributes, Operation, Plugin};
-use apiserver_core::registry::Kind;
+use apiserver_cluster::certificates::{GROUP, permit};
+use apiserver_pipeline::{Attributes, Operation, Plugin};
+use apiserver_registry::Kind;
 use apiserver_validation::fields::{Fields, same};
 use async_trait::async_trait;
 use keelson_objects::status::StatusError;

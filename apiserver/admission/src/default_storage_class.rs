@@ -1,12 +1,12 @@
 //! DefaultStorageClass: a claim that names no class gets the default one, if there is one.
 
-use apiserver_core::pipeline::{Attributes, Operation, Plugin};
-use apiserver_core::registry::Kind;
+use apiserver_pipeline::{Attributes, Operation, Plugin};
+use apiserver_registry::Kind;
 use apiserver_validation::fields::{Fields, FieldsMut};
 use apiserver_validation::storage::is_default_class;
 use async_trait::async_trait;
 use keelson_objects::status::StatusError;
-use keelson_objects::storage::BETA_CLASS;
+use keelson_volumes::storage::BETA_CLASS;
 use serde_json::Value;
 
 use super::{assumed, is_claim, youngest};
@@ -47,7 +47,7 @@ fn default_class(classes: &[Value]) -> Option<&str> {
 
 #[cfg(test)]
 mod tests {
-    use keelson_objects::storage::DEFAULT_CLASS;
+    use keelson_volumes::storage::DEFAULT_CLASS;
     use serde_json::json;
 
     use super::*;

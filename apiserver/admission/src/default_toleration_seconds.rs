@@ -1,8 +1,8 @@
 //! DefaultTolerationSeconds: a pod stays five minutes on a node that is not ready or cannot be reached, unless it says
 //! otherwise.
 
-use apiserver_core::pipeline::{Attributes, Operation, Plugin};
-use apiserver_core::registry::Kind;
+use apiserver_pipeline::{Attributes, Operation, Plugin};
+use apiserver_registry::Kind;
 use apiserver_validation::fields::{Fields, FieldsMut};
 use async_trait::async_trait;
 use keelson_objects::status::StatusError;

@@ -1,7 +1,7 @@
 //! DenyServiceExternalIPs: no Service gains an external IP, with which it could capture others' traffic (CVE-2020-8554).
 
-use apiserver_core::pipeline::{Attributes, Operation, Plugin};
-use apiserver_core::registry::Kind;
+use apiserver_pipeline::{Attributes, Operation, Plugin};
+use apiserver_registry::Kind;
 use apiserver_validation::fields::Fields;
 use async_trait::async_trait;
 use keelson_objects::status::StatusError;

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use apiserver_core::pipeline::Chain;
+use apiserver_pipeline::Chain;
 use apiserver_validation::config_file::Error;
 
 use super::configuration;

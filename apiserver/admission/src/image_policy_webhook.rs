@@ -7,10 +7,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use apiserver_core::expiring::Expiring;
-use apiserver_core::outbound::ConfiguredWebhook;
-use apiserver_core::pipeline::{Attributes, Operation, Plugin};
-use apiserver_core::registry::Kind;
+use apiserver_auth::expiring::Expiring;
+use apiserver_outbound::ConfiguredWebhook;
+use apiserver_pipeline::{Attributes, Operation, Plugin};
+use apiserver_registry::Kind;
 use apiserver_validation::fields::{Fields, FieldsMut};
 use async_trait::async_trait;
 use bytes::Bytes;

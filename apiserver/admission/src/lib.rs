@@ -57,8 +57,8 @@ mod webhooks;
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-use apiserver_core::cache::Entry;
-use apiserver_core::pipeline::{Attributes, Chain, Operation};
+use apiserver_cache::Entry;
+use apiserver_pipeline::{Attributes, Chain, Operation};
 use keelson_objects::meta;
 use keelson_objects::status::{GroupResource, StatusError};
 use serde_json::Value;
@@ -86,7 +86,7 @@ fn forbidden(attributes: &Attributes<'_>, why: impl std::fmt::Display) -> Status
 
 /// Adds `PREFIX/KEY` to the request's audit event, if one is being made.
 fn annotate(prefix: &str, key: &str, value: impl FnOnce() -> String) {
-    apiserver_core::audit::annotate(&format!("{prefix}/{key}"), value);
+    apiserver_auth::audit::annotate(&format!("{prefix}/{key}"), value);
 }
 
 /// Looks up the Namespace of the request's object. Fails with NotFound if it does not exist.
@@ -100,20 +100,20 @@ fn youngest<'a>(classes: impl Iterator<Item = &'a Value>) -> Option<&'a str> {
     classes.map(|class| (Reverse(meta::creation_timestamp(class)), meta::name(class))).min().map(|(_, name)| name)
 }
 
-fn is_namespace(kind: &apiserver_core::registry::Kind) -> bool {
+fn is_namespace(kind: &apiserver_registry::Kind) -> bool {
     kind.group.is_empty() && kind.resource == "namespaces"
 }
 
-fn is_pod(kind: &apiserver_core::registry::Kind) -> bool {
+fn is_pod(kind: &apiserver_registry::Kind) -> bool {
     kind.group.is_empty() && kind.resource == "pods"
 }
 
 /// Returns true for a create or an update of a pod.
-fn is_pod_write(operation: Operation, kind: &apiserver_core::registry::Kind) -> bool {
+fn is_pod_write(operation: Operation, kind: &apiserver_registry::Kind) -> bool {
     is_pod(kind) && matches!(operation, Operation::Create | Operation::Update)
 }
 
 /// Returns true if the kind is PersistentVolumeClaim.
-fn is_claim(kind: &apiserver_core::registry::Kind) -> bool {
+fn is_claim(kind: &apiserver_registry::Kind) -> bool {
     kind.group.is_empty() && kind.resource == "persistentvolumeclaims"
 }

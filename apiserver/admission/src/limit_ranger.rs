@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
-use apiserver_core::cache::Entry;
-use apiserver_core::pipeline::{Attributes, Operation, Plugin};
-use apiserver_core::registry::Kind;
+use apiserver_cache::Entry;
+use apiserver_pipeline::{Attributes, Operation, Plugin};
+use apiserver_registry::Kind;
 use apiserver_validation::amounts;
 use apiserver_validation::amounts::Amounts;
 use apiserver_validation::fields::{Fields, FieldsMut};

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use apiserver_core::pipeline::{Attributes, Operation};
-use apiserver_core::registry::Kind;
+use apiserver_pipeline::{Attributes, Operation};
+use apiserver_registry::Kind;
 use apiserver_validation::fields::Fields;
 use keelson_objects::selector::label;
 use keelson_objects::status::StatusError;

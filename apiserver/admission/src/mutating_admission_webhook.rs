@@ -2,14 +2,14 @@
 
 use std::time::{Duration, Instant};
 
-use apiserver_core::cluster::Cluster;
-use apiserver_core::pipeline::{Attributes, Operation, Plugin, conform};
-use apiserver_core::reach::Webhook;
-use apiserver_core::registry::Kind;
+use apiserver_cluster::Cluster;
+use apiserver_cluster::reach::Webhook;
+use apiserver_pipeline::{Attributes, Operation, Plugin, conform};
+use apiserver_registry::Kind;
+use apiserver_schema::managed_fields::Entries;
+use apiserver_schema::patch;
 use apiserver_validation::fields::{Fields, FieldsMut};
 use async_trait::async_trait;
-use keelson_objects::managed_fields::Entries;
-use keelson_objects::patch;
 use keelson_objects::status::StatusError;
 use serde_json::{Value, json};
 
@@ -59,7 +59,7 @@ impl Plugin for MutatingAdmissionWebhook {
             let round = u8::from(attributes.rounds.is_second());
             let audit_key = format!("mutation.webhook.admission.k8s.io/round_{round}_index_{index}");
             let has_changed = ask(hook, attributes, &kind, left, &audit_key).await;
-            apiserver_core::audit::annotate(&audit_key, || {
+            apiserver_auth::audit::annotate(&audit_key, || {
                 let mutated = matches!(has_changed, Ok(true));
                 json!({ "configuration": hook.configuration, "webhook": hook.name, "mutated": mutated }).to_string()
             });

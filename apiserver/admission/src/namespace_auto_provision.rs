@@ -1,8 +1,8 @@
 //! NamespaceAutoProvision: a namespace is created with the first object in it.
 
-use apiserver_core::pipeline::{Attributes, Operation, Plugin};
-use apiserver_core::registry::Kind;
-use apiserver_core::request::Request;
+use apiserver_cluster::request::Request;
+use apiserver_pipeline::{Attributes, Operation, Plugin};
+use apiserver_registry::Kind;
 use async_trait::async_trait;
 use keelson_objects::status::StatusError;
 use serde_json::json;

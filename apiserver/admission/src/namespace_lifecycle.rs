@@ -1,8 +1,8 @@
 //! NamespaceLifecycle: nothing is made in a namespace that does not exist or that is going, and the system's own
 //! namespaces stay.
 
-use apiserver_core::pipeline::{Attributes, Operation, Plugin};
-use apiserver_core::registry::Kind;
+use apiserver_pipeline::{Attributes, Operation, Plugin};
+use apiserver_registry::Kind;
 use async_trait::async_trait;
 use keelson_objects::status::StatusError;
 

@@ -3,9 +3,9 @@
 
 use std::collections::HashSet;
 
-use apiserver_core::pipeline::{Attributes, Operation, Plugin};
-use apiserver_core::registry::Kind;
-use apiserver_core::request_info::RequestInfo;
+use apiserver_auth::request_info::RequestInfo;
+use apiserver_pipeline::{Attributes, Operation, Plugin};
+use apiserver_registry::Kind;
 use apiserver_validation::fields::Fields;
 use async_trait::async_trait;
 use keelson_objects::meta;

@@ -1,7 +1,7 @@
 //! PersistentVolumeClaimResize: a claim grows only where its class says that volumes can.
 
-use apiserver_core::pipeline::{Attributes, Operation, Plugin};
-use apiserver_core::registry::Kind;
+use apiserver_pipeline::{Attributes, Operation, Plugin};
+use apiserver_registry::Kind;
 use apiserver_validation::fields::Fields;
 use apiserver_validation::{quantity_of, storage};
 use async_trait::async_trait;

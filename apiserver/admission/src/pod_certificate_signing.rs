@@ -2,9 +2,9 @@
 //!
 //! Upstream checks this during validation, so the error is a 422 and no flag turns it off. Here only admission can wait for an authorizer.
 
-use apiserver_core::certificates::{GROUP, permit};
-use apiserver_core::pipeline::{Attributes, Operation, Plugin};
-use apiserver_core::registry::Kind;
+use apiserver_cluster::certificates::{GROUP, permit};
+use apiserver_pipeline::{Attributes, Operation, Plugin};
+use apiserver_registry::Kind;
 use apiserver_validation::fields::{Fields, same};
 use async_trait::async_trait;
 use keelson_objects::field::FieldError;

@@ -1,8 +1,8 @@
 //! PodTolerationRestriction: pods get default tolerations, and may have only allowed ones. Annotations of the namespace take
 //! the place of the cluster's settings.
 
-use apiserver_core::pipeline::{Attributes, Operation, Plugin};
-use apiserver_core::registry::Kind;
+use apiserver_pipeline::{Attributes, Operation, Plugin};
+use apiserver_registry::Kind;
 use apiserver_validation::fields::{Fields, FieldsMut};
 use apiserver_validation::pods::qos;
 use apiserver_validation::pods::tolerations::validate_tolerations;

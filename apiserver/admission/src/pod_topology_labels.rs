@@ -1,8 +1,8 @@
 //! PodTopologyLabels: a pod that gets its node gets the labels of the node's zone and region, which it can then read by the
 //! downward API without the right to read nodes (KEP-4742).
 
-use apiserver_core::pipeline::{Attributes, Operation, Plugin};
-use apiserver_core::registry::Kind;
+use apiserver_pipeline::{Attributes, Operation, Plugin};
+use apiserver_registry::Kind;
 use apiserver_validation::fields::{Fields, FieldsMut};
 use async_trait::async_trait;
 use keelson_objects::selector::label::Labels;

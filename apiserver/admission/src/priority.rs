@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use apiserver_core::cache::Entry;
-use apiserver_core::cluster::Cluster;
-use apiserver_core::defaults::priority_classes::SYSTEM;
-use apiserver_core::pipeline::{Attributes, Operation, Plugin};
-use apiserver_core::registry::Kind;
+use apiserver_cache::Entry;
+use apiserver_cluster::Cluster;
+use apiserver_pipeline::{Attributes, Operation, Plugin};
+use apiserver_registry::Kind;
+use apiserver_registry::defaults::priority_classes::SYSTEM;
 use apiserver_validation::fields::{Fields, FieldsMut};
 use async_trait::async_trait;
 use keelson_objects::status::StatusError;

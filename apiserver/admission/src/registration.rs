@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use apiserver_core::pipeline::Plugin;
+use apiserver_pipeline::Plugin;
 
 use super::always_deny::AlwaysDeny;
 use super::always_pull_images::AlwaysPullImages;

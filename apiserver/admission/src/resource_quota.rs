@@ -6,9 +6,9 @@
 use std::hash::{BuildHasher, RandomState};
 use std::sync::{Arc, LazyLock};
 
-use apiserver_core::cache::{Entry, encode};
-use apiserver_core::pipeline::{Attributes, Extras, Operation, Plugin};
-use apiserver_core::registry::Kind;
+use apiserver_cache::{Entry, encode};
+use apiserver_pipeline::{Attributes, Extras, Operation, Plugin};
+use apiserver_registry::Kind;
 use apiserver_storage::ExtraOperation;
 use async_trait::async_trait;
 use jiff::Timestamp;

@@ -3,11 +3,11 @@
 //! Upstream checks this where roles are stored, not by a plugin of its own, so it cannot be turned off. Two verbs lift the rule:
 //! `escalate` on the role that is changed, and `bind` on the role that is bound.
 
-use apiserver_core::authorization::{GROUP, Rule, coverage, quoted};
-use apiserver_core::pipeline::{Attributes, Operation, Plugin};
-use apiserver_core::registry::Kind;
-use apiserver_core::request_info::RequestInfo;
-use apiserver_core::user::User;
+use apiserver_auth::authorization::{GROUP, Rule, coverage, quoted};
+use apiserver_auth::request_info::RequestInfo;
+use apiserver_pipeline::{Attributes, Operation, Plugin};
+use apiserver_registry::Kind;
+use apiserver_registry::user::User;
 use apiserver_validation::fields::{Fields, same};
 use async_trait::async_trait;
 use keelson_objects::status::{GroupResource, StatusError};

@@ -1,7 +1,7 @@
 //! RuntimeClass: a pod that names a class gets its overhead, and goes only to nodes that have its runtime.
 
-use apiserver_core::pipeline::{Attributes, Operation, Plugin};
-use apiserver_core::registry::Kind;
+use apiserver_pipeline::{Attributes, Operation, Plugin};
+use apiserver_registry::Kind;
 use apiserver_validation::amounts;
 use apiserver_validation::fields::{Fields, FieldsMut};
 use async_trait::async_trait;

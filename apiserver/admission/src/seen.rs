@@ -2,9 +2,9 @@
 
 use std::borrow::Cow;
 
-use apiserver_core::pipeline::Attributes;
-use apiserver_core::registry::Kind;
 use apiserver_expressions::{Asker, Input, MatchConditions};
+use apiserver_pipeline::Attributes;
+use apiserver_registry::Kind;
 use keelson_objects::status::StatusError;
 use serde_json::Value;
 

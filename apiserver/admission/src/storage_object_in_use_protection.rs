@@ -1,11 +1,11 @@
 //! StorageObjectInUseProtection: claims and volumes are born with the finalizer that holds them while they are used.
 
-use apiserver_core::pipeline::{Attributes, Operation, Plugin};
-use apiserver_core::registry::Kind;
+use apiserver_pipeline::{Attributes, Operation, Plugin};
+use apiserver_registry::Kind;
 use apiserver_validation::fields::{Fields, FieldsMut};
 use async_trait::async_trait;
 use keelson_objects::status::StatusError;
-use keelson_objects::storage::{CLAIM_PROTECTION, VOLUME_PROTECTION};
+use keelson_volumes::storage::{CLAIM_PROTECTION, VOLUME_PROTECTION};
 
 use super::is_claim;
 

@@ -2,13 +2,14 @@
 //!
 //! A tenant may not read volumes, and learns from the response whether the data comes back. The provisioner binds the two.
 
-use apiserver_core::pipeline::{Attributes, Operation, Plugin};
-use apiserver_core::registry::Kind;
+use apiserver_pipeline::{Attributes, Operation, Plugin};
+use apiserver_registry::Kind;
 use apiserver_validation::fields::{Fields, FieldsMut};
 use async_trait::async_trait;
 use keelson_objects::meta;
 use keelson_objects::status::StatusError;
-use keelson_objects::storage::kept::{self, OWNER, UNDELETED_FROM};
+use keelson_volumes::storage::kept;
+use keelson_volumes::storage::kept::{OWNER, UNDELETED_FROM};
 use serde_json::Value;
 
 use super::{assumed, is_claim, namespace_of};
@@ -53,7 +54,7 @@ fn is_kept_for(volume: &Value, namespace: &Value, claim: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use keelson_objects::storage::kept::KEEP_DELETED;
+    use keelson_volumes::storage::kept::KEEP_DELETED;
     use serde_json::json;
 
     use super::*;
@@ -69,7 +70,7 @@ mod tests {
         ] {
             let mut volume = json!({ "metadata": { "annotations": { KEEP_DELETED: "1h", OWNER: kept::owner("1") } },
                 "spec": { "persistentVolumeReclaimPolicy": "Delete", "claimRef": { "namespace": "shop", "name": "data" } } });
-            keelson_objects::patch::merge_patch(&mut volume, &change);
+            keelson_objects::value::merge_patch(&mut volume, &change);
             assert_eq!(
                 is_kept_for(&volume, &json!({ "metadata": { "name": "shop", "uid": "1" } }), "data"),
                 is_kept,

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use apiserver_core::cluster::Cluster;
-use apiserver_core::pipeline::{Attributes, Operation, Plugin};
-use apiserver_core::registry::Kind;
+use apiserver_cluster::Cluster;
+use apiserver_pipeline::{Attributes, Operation, Plugin};
+use apiserver_registry::Kind;
 use async_trait::async_trait;
 use futures::future::join_all;
 use keelson_objects::status::StatusError;

@@ -6,12 +6,12 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use apiserver_core::user::User;
+use apiserver_registry::user::User;
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
+use keelson_grpc::api::{Target, WatchEvent, WatchResponse, watch_event};
 use keelson_objects::status::{GroupResource, StatusError};
 use keelson_questions::{Asked, RESOURCE};
-use keelson_wire::api::{Target, WatchEvent, WatchResponse, watch_event};
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;

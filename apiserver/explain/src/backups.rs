@@ -1,10 +1,10 @@
 //! `GET /keelson/v1/backups`: the state of each PersistentVolumeClaim's backups, for whoever may list the claims.
 
-use apiserver_core::caller::{Caller, Parameters};
-use apiserver_core::request_info::RequestInfo;
-use apiserver_core::turns::Turns;
-use keelson_backup_state::ClaimReport;
+use apiserver_auth::request_info::RequestInfo;
+use apiserver_cluster::caller::{Caller, Parameters};
+use apiserver_cluster::turns::Turns;
 use keelson_objects::status::StatusError;
+use keelson_volumes::backups::ClaimReport;
 use serde::Serialize;
 use tokio::runtime::Handle;
 

@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use apiserver_core::caller::{Caller, Parameters};
-use apiserver_core::request_info::RequestInfo;
-use apiserver_core::turns::Turns;
+use apiserver_auth::request_info::RequestInfo;
+use apiserver_cluster::caller::{Caller, Parameters};
+use apiserver_cluster::turns::Turns;
+use keelson_grpc::observation::connection::Outcome;
 use keelson_objects::status::StatusError;
-use keelson_wire::observation::connection::Outcome;
 use serde::{Deserialize as _, Serialize};
 use tokio::runtime::Handle;
 

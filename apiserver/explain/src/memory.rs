@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 
-use apiserver_core::user::User;
+use apiserver_registry::user::User;
 use keelson_objects::status::StatusError;
 use serde_json::Value;
 

@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::fmt::{self, Display};
 
-use apiserver_core::cache::Entry;
+use apiserver_cache::Entry;
 pub use apiserver_validation::conditions::{condition_if, is_ready};
 use apiserver_validation::fields::Fields;
 use keelson_objects::meta;

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use keelson_wire::paths::{Layer, Path};
+use keelson_grpc::paths::{Layer, Path};
 
 use crate::objects::listed;
 

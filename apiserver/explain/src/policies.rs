@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::rc::Rc;
 
-use apiserver_core::request_info::RequestInfo;
+use apiserver_auth::request_info::RequestInfo;
 use apiserver_validation::fields::Fields;
 use keelson_objects::network_policy::{Admission, Direction, Namespaces, Peer, Port, Protocol};
 use keelson_objects::status::StatusError;

@@ -5,9 +5,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use apiserver_core::cache::Entry;
-use apiserver_core::caller::{Caller, Parameters};
-use apiserver_core::turns::Turns;
+use apiserver_cache::Entry;
+use apiserver_cluster::caller::{Caller, Parameters};
+use apiserver_cluster::turns::Turns;
 use keelson_objects::meta;
 use keelson_objects::status::StatusError;
 use keelson_process::telemetry::SpanRecord;

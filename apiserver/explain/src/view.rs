@@ -21,11 +21,11 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use apiserver_core::cache::Entry;
-use apiserver_core::caller::Caller;
-use apiserver_core::registry::{Kind, Registry};
-use apiserver_core::request_info::RequestInfo;
-use apiserver_core::turns::Turn;
+use apiserver_auth::request_info::RequestInfo;
+use apiserver_cache::Entry;
+use apiserver_cluster::caller::Caller;
+use apiserver_cluster::turns::Turn;
+use apiserver_registry::{Kind, Registry};
 use apiserver_validation::fields::Fields;
 use jiff::Timestamp;
 use keelson_objects::selector::label::Selector;

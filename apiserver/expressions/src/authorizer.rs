@@ -5,10 +5,10 @@
 
 use std::fmt;
 
-use apiserver_core::authorization::Outcome;
-use apiserver_core::cluster::Cluster;
-use apiserver_core::request_info::RequestInfo;
-use apiserver_core::user::User;
+use apiserver_auth::authorization::Outcome;
+use apiserver_auth::request_info::RequestInfo;
+use apiserver_cluster::Cluster;
+use apiserver_registry::user::User;
 use keelson_cel::{Authorizer, Decision, Question, Resource, Subject};
 use parking_lot::Mutex;
 

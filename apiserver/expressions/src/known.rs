@@ -1,8 +1,8 @@
 //! What is known of the objects of a kind.
 
-use apiserver_core::registry::Kind;
+use apiserver_registry::Kind;
+use apiserver_schema::{SchemaRef, Shape, builtin};
 use keelson_cel::{Schema, Shape as Read};
-use keelson_objects::schema::{SchemaRef, Shape, builtin};
 
 use crate::rules::declare;
 

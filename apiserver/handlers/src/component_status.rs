@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use apiserver_core::cache::{Listing, Selection, decode};
-use apiserver_core::cluster::Cluster;
-use apiserver_core::handler::Exchange;
-use apiserver_core::registry::Verb;
-use apiserver_core::request::{Content, Reply, Request};
-use apiserver_core::tables::age::epoch_seconds;
+use apiserver_cache::{Listing, Selection, decode};
+use apiserver_cluster::Cluster;
+use apiserver_cluster::handler::Exchange;
+use apiserver_cluster::request::{Content, Reply, Request};
+use apiserver_registry::Verb;
+use apiserver_registry::tables::age::epoch_seconds;
 use apiserver_validation::fields::Fields;
 use async_trait::async_trait;
 use keelson_objects::status::StatusError;

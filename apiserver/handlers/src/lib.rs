@@ -16,7 +16,7 @@ mod reviews;
 pub mod streams;
 pub mod subresources;
 
-use apiserver_core::handler::{Exchange, Handlers, Route};
+use apiserver_cluster::handler::{Exchange, Handlers, Route};
 use subresources::{binding, eviction, token};
 
 /// Returns the handlers of all built-in kinds. A new one is called once it is in this list.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
-use apiserver_core::caller::{Caller, Parameters};
+use apiserver_cluster::caller::{Caller, Parameters};
 use apiserver_storage::Store;
 use apiserver_storage::author::Author;
 use keelson_objects::status::StatusError;

@@ -3,9 +3,9 @@
 use std::io;
 use std::sync::Arc;
 
-use apiserver_core::caller::{Caller, Parameters};
-use apiserver_core::cluster::DEFINITIONS;
-use apiserver_core::request_info::RequestInfo;
+use apiserver_auth::request_info::RequestInfo;
+use apiserver_cluster::DEFINITIONS;
+use apiserver_cluster::caller::{Caller, Parameters};
 use bytes::Bytes;
 use futures::stream::{self, BoxStream, Stream, StreamExt};
 use keelson_objects::meta;

@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
-use apiserver_core::caller::{Caller, Parameters};
-use apiserver_core::cluster::Cluster;
-use apiserver_core::request_info::RequestInfo;
+use apiserver_auth::request_info::RequestInfo;
+use apiserver_cluster::Cluster;
+use apiserver_cluster::caller::{Caller, Parameters};
 use apiserver_storage::{Outcome, Store, Write};
 use keelson_objects::status::StatusError;
 use keelson_process::BoxError;

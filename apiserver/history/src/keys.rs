@@ -5,8 +5,8 @@
 use apiserver_storage::{Error, Outcome, Store, Write};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use keelson_grpc::etcdserverpb::RangeRequest;
 use keelson_objects::{meta, time};
-use keelson_wire::etcdserverpb::RangeRequest;
 use serde_json::{Value, json};
 
 use super::files::Keys;

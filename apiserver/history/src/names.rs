@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use apiserver_core::registry::{Kind, Registry};
+use apiserver_registry::{Kind, Registry};
 use keelson_objects::status::{GroupResource, StatusError};
 
 use super::files::Namespaces;

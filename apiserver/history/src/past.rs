@@ -3,13 +3,12 @@
 use std::io;
 use std::sync::Arc;
 
-use apiserver_core::cache;
-use apiserver_core::cache::{Entry, Listing, Selection, converted};
-use apiserver_core::caller::{Caller, Parameters};
-use apiserver_core::cluster::{Cluster, DEFINITIONS};
-use apiserver_core::query::Options;
-use apiserver_core::registry::Kind;
-use apiserver_core::request_info::Target;
+use apiserver_auth::request_info::Target;
+use apiserver_cache::query::Options;
+use apiserver_cache::{Entry, Listing, Selection, converted};
+use apiserver_cluster::caller::{Caller, Parameters};
+use apiserver_cluster::{Cluster, DEFINITIONS};
+use apiserver_registry::Kind;
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use keelson_objects::status::StatusError;
@@ -227,7 +226,7 @@ impl Past {
         let selection = Selection::parse(&stored, namespace, &options.label_selector, &fields)?;
 
         // As the listener has authorized it, which takes a name from the field selector, too.
-        let selected = apiserver_core::request_info::RequestInfo::new(verb, target, options).name;
+        let selected = apiserver_auth::request_info::RequestInfo::new(verb, target, options).name;
         let [group, resource, namespace, name] = [group, resource, namespace, &selected].map(str::to_owned);
         let mut name = Name { group, resource, namespace, name };
         let scope = rights::Scope::of(caller, verb, &name).await?;
@@ -277,7 +276,8 @@ impl Past {
                 |index: usize| String::from_utf8_lossy(&records[index].record.key[kind.storage_prefix.len()..]);
             let (mut entries, mut is_known, mut bytes) = (Vec::new(), vec![false; records.len()], 0);
             view.each_value(&records, |index, value| {
-                let Ok(entry) = cache::decode(&kind, &relative(index), value, records[index].record.revision) else {
+                let Ok(entry) = apiserver_cache::decode(&kind, &relative(index), value, records[index].record.revision)
+                else {
                     return Ok(());
                 };
                 is_known[index] = true;

@@ -5,10 +5,10 @@ use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use apiserver_core::caller::PREFIX;
-use apiserver_core::cluster::Cluster;
-use apiserver_core::reach::own;
-use apiserver_core::user::User;
+use apiserver_cluster::Cluster;
+use apiserver_cluster::caller::PREFIX;
+use apiserver_cluster::reach::own;
+use apiserver_registry::user::User;
 use bytes::Bytes;
 use futures::Stream;
 use http_body_util::{BodyExt, Limited};
@@ -36,12 +36,13 @@ pub async fn backfill(history: Option<&Arc<History>>, cluster: &Cluster) {
     loop {
         // One that returns after a restore has the time before it.
         let has_returned =
-            || apiserver_core::reach::servers::published(cluster).iter().any(|server| !known.contains(server));
+            || apiserver_cluster::reach::servers::published(cluster).iter().any(|server| !known.contains(server));
         while timeout(SERVERS_POLL, history.incomplete.notified()).await.is_err() && !has_returned() {}
-        known = apiserver_core::reach::servers::published(cluster);
+        known = apiserver_cluster::reach::servers::published(cluster);
         for attempt in 0..ATTEMPTS {
             let mut is_done = true;
-            for server in apiserver_core::reach::servers::published(cluster).into_iter().filter(|server| *server != own)
+            for server in
+                apiserver_cluster::reach::servers::published(cluster).into_iter().filter(|server| *server != own)
             {
                 if let Err(error) = copy_from(history, cluster, server).await {
                     tracing::info!(%server, %error, "another server's history cannot be copied");

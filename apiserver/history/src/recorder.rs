@@ -7,14 +7,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use apiserver_core::cache::tap::{Batch, Replay, Replayed};
-use apiserver_core::cluster::Cluster;
+use apiserver_cache::tap::{Batch, Replay, Replayed};
+use apiserver_cluster::Cluster;
 use apiserver_storage::author;
 use apiserver_storage::author::Stamp;
+use keelson_grpc::etcdserverpb::RangeRequest;
+use keelson_grpc::mvccpb::event::EventType;
+use keelson_grpc::mvccpb::{Event, KeyValue};
 use keelson_process::{Backoff, BoxError};
-use keelson_wire::etcdserverpb::RangeRequest;
-use keelson_wire::mvccpb::event::EventType;
-use keelson_wire::mvccpb::{Event, KeyValue};
 use prost::Message;
 use tokio::time::Instant;
 

@@ -7,8 +7,8 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use apiserver_core::caller::Caller;
-use apiserver_core::request_info::RequestInfo;
+use apiserver_auth::request_info::RequestInfo;
+use apiserver_cluster::caller::Caller;
 use keelson_objects::status::{GroupResource, StatusError};
 
 use super::files::{View, Window};

@@ -4,9 +4,9 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use apiserver_core::cluster::Cluster;
-use apiserver_core::registry::Kind;
-use apiserver_core::turns::Turns;
+use apiserver_cluster::Cluster;
+use apiserver_cluster::turns::Turns;
+use apiserver_registry::Kind;
 use bytes::Bytes;
 use keelson_objects::status::StatusError;
 use keelson_process::metrics::Metrics;

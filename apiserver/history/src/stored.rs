@@ -1,6 +1,7 @@
 //! Decodes the values that the history has recorded from the store.
 
-use keelson_objects::{meta, protobuf};
+use apiserver_schema::protobuf;
+use keelson_objects::meta;
 use serde_json::Value;
 use serde_json::value::{RawValue, to_raw_value};
 

@@ -6,10 +6,10 @@
 use std::io;
 use std::sync::Arc;
 
-use apiserver_core::authorization::{GROUP as RBAC, Rule};
-use apiserver_core::caller::Caller;
-use apiserver_core::request_info::RequestInfo;
-use apiserver_core::user::User;
+use apiserver_auth::authorization::{GROUP as RBAC, Rule};
+use apiserver_auth::request_info::RequestInfo;
+use apiserver_cluster::caller::Caller;
+use apiserver_registry::user::User;
 use apiserver_storage::author::Author;
 use keelson_objects::status::StatusError;
 use prost::Message as _;

@@ -1,7 +1,7 @@
 //! What the two kinds of admission policies, and those of their bindings, have in common.
 
-use apiserver_core::registry::{Cell, Column, Kind};
-use apiserver_core::tables::cells;
+use apiserver_registry::tables::cells;
+use apiserver_registry::{Cell, Column, Kind};
 use apiserver_validation::fields::Fields;
 use serde_json::Value;
 

@@ -1,7 +1,7 @@
 //! APIService (apiregistration.k8s.io/v1): which server serves a version of a group, this one or another.
 
-use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy, Subresource};
-use apiserver_core::tables::cells;
+use apiserver_registry::tables::cells;
+use apiserver_registry::{Cell, Column, Context, Kind, Strategy, Subresource};
 use apiserver_validation::fields::{Fields, FieldsMut};
 use apiserver_validation::{Errors, Path, webhooks};
 use keelson_objects::field::FieldError;

@@ -2,9 +2,9 @@
 
 use std::collections::HashSet;
 
-use apiserver_core::certificates::{GROUP, RESOURCE, SigningRequest, expiry};
-use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy, Subresource, Variant, Verb};
-use apiserver_core::tables::{cells, human_duration};
+use apiserver_cluster::certificates::{GROUP, RESOURCE, SigningRequest, expiry};
+use apiserver_registry::tables::{cells, human_duration};
+use apiserver_registry::{Cell, Column, Context, Kind, Strategy, Subresource, Variant, Verb};
 use apiserver_validation::conditions::condition;
 use apiserver_validation::fields::{Fields, FieldsMut, same};
 use apiserver_validation::{Errors, Path, names};

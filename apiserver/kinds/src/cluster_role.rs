@@ -1,6 +1,6 @@
 //! ClusterRole (rbac.authorization.k8s.io/v1).
 
-use apiserver_core::registry::Kind;
+use apiserver_registry::Kind;
 
 use super::role::{GROUP, RoleStrategy, columns};
 

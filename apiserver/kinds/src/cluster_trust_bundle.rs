@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use apiserver_core::certificates::GROUP;
-use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy};
-use apiserver_core::tables::cells;
+use apiserver_cluster::certificates::GROUP;
+use apiserver_registry::tables::cells;
+use apiserver_registry::{Cell, Column, Context, Kind, Strategy};
 use apiserver_validation::fields::Fields;
 use apiserver_validation::{Errors, Path, names};
 use keelson_objects::field::FieldError;

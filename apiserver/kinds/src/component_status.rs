@@ -1,6 +1,6 @@
 //! ComponentStatus (core/v1), which `kubectl get cs` shows.
 
-use apiserver_core::registry::{Cell, Column, Kind, Verb};
+use apiserver_registry::{Cell, Column, Kind, Verb};
 use apiserver_validation::fields::Fields;
 use serde_json::Value;
 

@@ -1,7 +1,7 @@
 //! ControllerRevision (apps/v1): a template as it once was, kept by the controllers of StatefulSets and DaemonSets.
 
-use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy};
-use apiserver_core::tables::cells;
+use apiserver_registry::tables::cells;
+use apiserver_registry::{Cell, Column, Context, Kind, Strategy};
 use apiserver_validation::fields::Fields;
 use apiserver_validation::{Errors, Path};
 use keelson_objects::field::FieldError;

@@ -1,7 +1,7 @@
 //! CronJob (batch/v1).
 
-use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy, Subresource};
-use apiserver_core::tables::cells;
+use apiserver_registry::tables::cells;
+use apiserver_registry::{Cell, Column, Context, Kind, Strategy, Subresource};
 use apiserver_validation::fields::{Fields, FieldsMut};
 use apiserver_validation::{Errors, Path};
 use keelson_objects::cron;
@@ -174,8 +174,8 @@ mod tests {
             let mut job = json!({ "spec": spec });
             job["spec"]["jobTemplate"] = json!({"spec": {"template": {"spec": {
                 "restartPolicy": "Never", "containers": [{"name": "a", "image": "b:1"}]}}}});
-            let schema = keelson_objects::schema::builtin().kind("batch", "v1", "CronJob").expect("a kind");
-            keelson_objects::schema::default(&mut job, schema);
+            let schema = apiserver_schema::builtin().kind("batch", "v1", "CronJob").expect("a kind");
+            apiserver_schema::default(&mut job, schema);
             CronJobStrategy.default(&mut job);
             assert!(!job.at(&["spec", "jobTemplate", "spec"]).present("completions"), "that is the Job's own default");
             let mut errors = Errors::new();

@@ -1,7 +1,7 @@
 //! CSIStorageCapacity (storage.k8s.io/v1): how much room a driver has for volumes of a class, and for which nodes.
 
-use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy};
-use apiserver_core::tables::cells;
+use apiserver_registry::tables::cells;
+use apiserver_registry::{Cell, Column, Context, Kind, Strategy};
 use apiserver_validation::fields::{Fields, same};
 use apiserver_validation::{Errors, Path, names, quantity_of, selectors};
 use keelson_objects::field::FieldError;

@@ -1,6 +1,6 @@
 //! DeviceClass (resource.k8s.io/v1): which devices the requests that name it can get, and how these are configured.
 
-use apiserver_core::registry::{Context, Kind, Strategy};
+use apiserver_registry::{Context, Kind, Strategy};
 use apiserver_validation::devices::{MAX_LIST_ITEMS, configuration, selector};
 use apiserver_validation::fields::Fields;
 use apiserver_validation::{Errors, Path, lists, names, quantities};

@@ -1,7 +1,7 @@
 //! DeviceTaintRule (resource.k8s.io/v1): a taint that an administrator puts on devices, whatever their driver publishes (KEP-5055).
 
-use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy, Subresource};
-use apiserver_core::tables::cells;
+use apiserver_registry::tables::cells;
+use apiserver_registry::{Cell, Column, Context, Kind, Strategy, Subresource};
 use apiserver_validation::fields::{Fields, FieldsMut};
 use apiserver_validation::{Errors, Path, conditions, devices, names};
 use keelson_objects::field::FieldError;

@@ -1,7 +1,7 @@
 //! Endpoints (core/v1), the older form of EndpointSlice.
 
-use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy};
-use apiserver_core::tables::cells;
+use apiserver_registry::tables::cells;
+use apiserver_registry::{Cell, Column, Context, Kind, Strategy};
 use apiserver_validation::fields::{Fields, FieldsMut};
 pub use apiserver_validation::ips::reachable_ip;
 use apiserver_validation::{Errors, Path, names, ports};

@@ -1,7 +1,7 @@
 //! Event (core/v1): what happened to an object, as its component tells it. `events_event` shows the same events.
 
-use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy};
-use apiserver_core::tables::cells;
+use apiserver_registry::tables::cells;
+use apiserver_registry::{Cell, Column, Context, Kind, Strategy};
 use apiserver_validation::fields::Fields;
 use apiserver_validation::{Errors, Path, names};
 use keelson_objects::field::FieldError;

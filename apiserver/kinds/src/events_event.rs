@@ -1,6 +1,6 @@
 //! Event (events.k8s.io/v1): the events of the core group under newer names, and with stricter rules for new ones.
 
-use apiserver_core::registry::{Context, Kind, Strategy, Translation};
+use apiserver_registry::{Context, Kind, Strategy, Translation};
 use apiserver_validation::fields::{Fields, FieldsMut};
 use apiserver_validation::{Errors, Path};
 use keelson_objects::field::FieldError;

@@ -1,8 +1,8 @@
 //! FlowSchema (flowcontrol.apiserver.k8s.io/v1): which requests belong to a priority level.
 
-use apiserver_core::defaults::flow_control as defaults;
-use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy, Subresource};
-use apiserver_core::tables::cells;
+use apiserver_registry::defaults::flow_control as defaults;
+use apiserver_registry::tables::cells;
+use apiserver_registry::{Cell, Column, Context, Kind, Strategy, Subresource};
 use apiserver_validation::conditions::condition;
 use apiserver_validation::fields::{Fields, FieldsMut, same};
 use apiserver_validation::lists::ANY;

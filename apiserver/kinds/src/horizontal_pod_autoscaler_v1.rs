@@ -3,7 +3,7 @@
 //! What this version has no words for is in annotations, in upstream's form: who changes an autoscaler by this version
 //! leaves the rest of it as it is.
 
-use apiserver_core::registry::{Kind, Translation};
+use apiserver_registry::{Kind, Translation};
 use apiserver_validation::fields::{Fields, FieldsMut};
 use keelson_formats::quantity::Quantity;
 use serde_json::{Map, Value, json};

@@ -2,8 +2,8 @@
 
 use std::net::IpAddr;
 
-use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy, Subresource};
-use apiserver_core::tables::cells;
+use apiserver_registry::tables::cells;
+use apiserver_registry::{Cell, Column, Context, Kind, Strategy, Subresource};
 use apiserver_validation::fields::{Fields, FieldsMut};
 use apiserver_validation::{Errors, Path, ips, names, ports, references};
 use keelson_objects::field::FieldError;

@@ -1,7 +1,7 @@
 //! IngressClass (networking.k8s.io/v1): which controller serves an Ingress.
 
-use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy};
-use apiserver_core::tables::cells;
+use apiserver_registry::tables::cells;
+use apiserver_registry::{Cell, Column, Context, Kind, Strategy};
 use apiserver_validation::fields::Fields;
 use apiserver_validation::{Errors, Path, names, references};
 use keelson_objects::field::FieldError;

@@ -1,7 +1,7 @@
 //! IPAddress (networking.k8s.io/v1): an address that somebody has. Those of Services are written with them.
 
-use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy};
-use apiserver_core::tables::cells;
+use apiserver_registry::tables::cells;
+use apiserver_registry::{Cell, Column, Context, Kind, Strategy};
 use apiserver_validation::fields::Fields;
 use apiserver_validation::{Errors, Path, ips, names};
 use keelson_objects::field::FieldError;

@@ -78,7 +78,7 @@ mod volume_attachment;
 mod volume_attributes_class;
 mod webhook_configuration;
 
-use apiserver_core::registry::Kind;
+use apiserver_registry::Kind;
 
 /// Every built-in kind. A new module is served once it is in this list.
 pub fn all() -> Vec<Kind> {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, HashSet};
 
-use apiserver_core::registry::{Context, Kind, Strategy};
+use apiserver_registry::{Context, Kind, Strategy};
 use apiserver_validation::fields::{Fields, FieldsMut};
 use apiserver_validation::quantities::may_overcommit;
 use apiserver_validation::{Errors, Path, names, quantity_of};

@@ -1,9 +1,9 @@
 //! MutatingAdmissionPolicy (admissionregistration.k8s.io/v1): expressions that say how objects are changed before they are
 //! stored.
 
-use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy};
 pub use apiserver_expressions::result_of;
 use apiserver_expressions::{Compiler, Names};
+use apiserver_registry::{Cell, Column, Context, Kind, Strategy};
 use apiserver_validation::fields::Fields;
 use apiserver_validation::{Errors, Path};
 use keelson_objects::field::FieldError;

@@ -1,6 +1,6 @@
 //! MutatingAdmissionPolicyBinding (admissionregistration.k8s.io/v1): where a policy changes objects, with which parameters.
 
-use apiserver_core::registry::{Context, Kind, Strategy};
+use apiserver_registry::{Context, Kind, Strategy};
 use apiserver_validation::fields::Fields;
 use apiserver_validation::{Errors, Path};
 use keelson_objects::field::FieldError;

@@ -1,6 +1,6 @@
 //! MutatingWebhookConfiguration (admissionregistration.k8s.io/v1): who may change objects before they are stored.
 
-use apiserver_core::registry::Kind;
+use apiserver_registry::Kind;
 
 use super::webhook_configuration;
 

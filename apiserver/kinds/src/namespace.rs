@@ -1,7 +1,7 @@
 //! Namespace (core/v1): deleting one is a process, which its own finalizer holds open.
 
-use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy, Subresource, Variant, Verb};
-use apiserver_core::tables::cells;
+use apiserver_registry::tables::cells;
+use apiserver_registry::{Cell, Column, Context, Kind, Strategy, Subresource, Variant, Verb};
 use apiserver_validation::fields::{Fields, FieldsMut};
 use apiserver_validation::{Errors, Path, names};
 use keelson_objects::field::FieldError;

@@ -1,7 +1,7 @@
 //! NetworkPolicy (networking.k8s.io/v1).
 
-use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy};
-use apiserver_core::tables::cells;
+use apiserver_registry::tables::cells;
+use apiserver_registry::{Cell, Column, Context, Kind, Strategy};
 use apiserver_validation::fields::{Fields, FieldsMut};
 use apiserver_validation::{Errors, Path, ips, ports, selectors};
 use keelson_objects::field::FieldError;

@@ -1,12 +1,12 @@
 //! PersistentVolume (core/v1).
 
-use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy, Subresource};
-use apiserver_core::tables::cells;
+use apiserver_registry::tables::cells;
+use apiserver_registry::{Cell, Column, Context, Kind, Strategy, Subresource};
 use apiserver_validation::fields::{Fields, FieldsMut, same};
 use apiserver_validation::{Errors, Path, files, names, quantity_of, resource_quantity, storage};
 use keelson_objects::field::FieldError;
-use keelson_objects::storage::{kept, sized};
-use keelson_volume::{Volume, image, moves};
+use keelson_volumes::storage::{kept, sized};
+use keelson_volumes::{Volume, image, moves};
 use serde_json::{Value, json};
 
 use super::persistent_volume_claim::CONTROLLER_MANAGER;

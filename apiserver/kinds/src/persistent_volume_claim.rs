@@ -1,12 +1,12 @@
 //! PersistentVolumeClaim (core/v1), and the templates of claims that StatefulSets have.
 
-use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy, Subresource};
-use apiserver_core::tables::cells;
+use apiserver_registry::tables::cells;
+use apiserver_registry::{Cell, Column, Context, Kind, Strategy, Subresource};
 use apiserver_validation::fields::{Fields, FieldsMut, same};
 use apiserver_validation::{Errors, Path, claims, quantity_of, storage};
 use keelson_objects::field::FieldError;
 use keelson_objects::meta;
-use keelson_objects::storage::{BETA_CLASS, PROVISIONER, sized};
+use keelson_volumes::storage::{BETA_CLASS, PROVISIONER, sized};
 use serde_json::{Value, json};
 
 /// The only user who moves and converts local volumes.
@@ -112,7 +112,7 @@ fn as_converted(user: &str, claim: &Value, old: &Value) -> Option<Value> {
         let (mut converted, class) = (old.clone(), claim.at(&["spec", "storageClassName"]));
         let annotations = json!({BETA_CLASS: meta::annotation(claim, BETA_CLASS)});
         let change = json!({"metadata": {"annotations": annotations}, "spec": {"storageClassName": class}});
-        keelson_objects::patch::merge_patch(&mut converted, &change);
+        keelson_objects::value::merge_patch(&mut converted, &change);
         converted
     })
 }

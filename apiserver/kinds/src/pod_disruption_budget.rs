@@ -1,7 +1,7 @@
 //! PodDisruptionBudget (policy/v1): how many pods of an application have to stay when some are evicted.
 
-use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy, Subresource};
-use apiserver_core::tables::cells;
+use apiserver_registry::tables::cells;
+use apiserver_registry::{Cell, Column, Context, Kind, Strategy, Subresource};
 use apiserver_validation::fields::{Fields, FieldsMut};
 use apiserver_validation::{Errors, Path, percent, selectors};
 use keelson_objects::field::FieldError;

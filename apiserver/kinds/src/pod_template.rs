@@ -1,7 +1,7 @@
 //! PodTemplate (core/v1): a template by itself, for controllers of others.
 
-use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy};
-use apiserver_core::tables::cells;
+use apiserver_registry::tables::cells;
+use apiserver_registry::{Cell, Column, Context, Kind, Strategy};
 use apiserver_validation::fields::{Fields, FieldsMut};
 use apiserver_validation::{Errors, Path};
 use keelson_objects::field::FieldError;

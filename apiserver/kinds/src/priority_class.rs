@@ -1,8 +1,8 @@
 //! PriorityClass (scheduling.k8s.io/v1): names for priorities.
 
-pub use apiserver_core::defaults::priority_classes::SYSTEM;
-use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy};
-use apiserver_core::tables::cells;
+pub use apiserver_registry::defaults::priority_classes::SYSTEM;
+use apiserver_registry::tables::cells;
+use apiserver_registry::{Cell, Column, Context, Kind, Strategy};
 use apiserver_validation::fields::Fields;
 use apiserver_validation::{Errors, Path};
 use keelson_objects::field::FieldError;

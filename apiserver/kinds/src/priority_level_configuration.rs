@@ -1,8 +1,8 @@
 //! PriorityLevelConfiguration (flowcontrol.apiserver.k8s.io/v1): a share of the server, and its queues.
 
-use apiserver_core::defaults::flow_control as defaults;
-use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy, Subresource};
-use apiserver_core::tables::cells;
+use apiserver_registry::defaults::flow_control as defaults;
+use apiserver_registry::tables::cells;
+use apiserver_registry::{Cell, Column, Context, Kind, Strategy, Subresource};
 use apiserver_validation::fields::{Fields, FieldsMut};
 use apiserver_validation::{Errors, Path, lists};
 use keelson_objects::field::FieldError;

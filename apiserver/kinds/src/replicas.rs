@@ -1,6 +1,6 @@
 //! What the kinds that keep a number of pods have in common.
 
-use apiserver_core::registry::{ScaleFields, Subresource};
+use apiserver_registry::{ScaleFields, Subresource};
 use apiserver_validation::fields::Fields;
 use apiserver_validation::{Errors, Path, selectors};
 use keelson_objects::field::FieldError;

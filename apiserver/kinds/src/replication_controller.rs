@@ -1,7 +1,7 @@
 //! ReplicationController (core/v1), which ReplicaSets have replaced.
 
-use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy, Subresource};
-use apiserver_core::tables::cells;
+use apiserver_registry::tables::cells;
+use apiserver_registry::{Cell, Column, Context, Kind, Strategy, Subresource};
 use apiserver_validation::fields::{Fields, FieldsMut};
 use apiserver_validation::{Errors, Path};
 use keelson_objects::field::FieldError;

@@ -1,7 +1,7 @@
 //! ResourceClaim (resource.k8s.io/v1): a request for devices, and those that have been allocated for it.
 
-use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy, Subresource};
-use apiserver_core::tables::cells;
+use apiserver_registry::tables::cells;
+use apiserver_registry::{Cell, Column, Context, Kind, Strategy, Subresource};
 use apiserver_validation::devices::MAX_LIST_ITEMS;
 use apiserver_validation::fields::{Fields, FieldsMut};
 use apiserver_validation::{Errors, Path, devices, lists, names};

@@ -1,6 +1,6 @@
 //! ResourceClaimTemplate (resource.k8s.io/v1): what the claim of each pod that names it would ask for.
 
-use apiserver_core::registry::{Context, Kind, Strategy};
+use apiserver_registry::{Context, Kind, Strategy};
 use apiserver_validation::fields::Fields;
 use apiserver_validation::{Errors, Path, meta};
 use keelson_objects::field::FieldError;

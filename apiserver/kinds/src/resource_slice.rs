@@ -1,7 +1,7 @@
 //! ResourceSlice (resource.k8s.io/v1): the devices that a driver offers, and the nodes that reach them.
 
-use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy, at};
-use apiserver_core::tables::cells;
+use apiserver_registry::tables::cells;
+use apiserver_registry::{Cell, Column, Context, Kind, Strategy, at};
 use apiserver_validation::fields::{Fields, FieldsMut};
 use apiserver_validation::{Errors, Path, devices, lists, meta, names};
 use keelson_objects::field::FieldError;

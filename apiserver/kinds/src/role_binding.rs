@@ -1,7 +1,7 @@
 //! RoleBinding (rbac.authorization.k8s.io/v1), and what it has in common with ClusterRoleBinding.
 
-use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy};
-use apiserver_core::tables::cells;
+use apiserver_registry::tables::cells;
+use apiserver_registry::{Cell, Column, Context, Kind, Strategy};
 use apiserver_validation::fields::{Fields, same};
 use apiserver_validation::{Errors, Path, names};
 use keelson_objects::field::FieldError;

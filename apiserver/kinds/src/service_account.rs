@@ -1,7 +1,7 @@
 //! ServiceAccount (core/v1).
 
-use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy, Subresource, Verb};
-use apiserver_core::tables::cells;
+use apiserver_registry::tables::cells;
+use apiserver_registry::{Cell, Column, Context, Kind, Strategy, Subresource, Verb};
 use apiserver_validation::fields::{Fields, FieldsMut};
 use serde_json::Value;
 

@@ -2,8 +2,8 @@
 //!
 //! The server's own ranges are there as `kubernetes`. Others are used once their controller has made them Ready.
 
-use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy, Subresource};
-use apiserver_core::tables::cells;
+use apiserver_registry::tables::cells;
+use apiserver_registry::{Cell, Column, Context, Kind, Strategy, Subresource};
 use apiserver_validation::fields::{Fields, FieldsMut};
 use apiserver_validation::{Errors, Path, ips};
 use ipnet::IpNet;

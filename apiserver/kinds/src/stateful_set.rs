@@ -2,8 +2,8 @@
 
 use std::collections::HashSet;
 
-use apiserver_core::registry::{Context, Kind, Strategy, Subresource};
-use apiserver_core::tables::cells;
+use apiserver_registry::tables::cells;
+use apiserver_registry::{Context, Kind, Strategy, Subresource};
 use apiserver_validation::claims::validate_spec as validate_claim;
 use apiserver_validation::fields::{Fields, FieldsMut, same};
 use apiserver_validation::{Errors, Path, names, percent, selectors};
@@ -215,8 +215,8 @@ mod tests {
             "template": {"metadata": {"labels": {"app": "db"}}, "spec": {"containers": [{"name": "a", "image": "b:1"}]}},
             "volumeClaimTemplates": [{"metadata": {"name": "data"}, "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}}],
         }});
-        let schema = keelson_objects::schema::builtin().kind("apps", "v1", "StatefulSet").expect("a kind");
-        keelson_objects::schema::default(&mut set, schema);
+        let schema = apiserver_schema::builtin().kind("apps", "v1", "StatefulSet").expect("a kind");
+        apiserver_schema::default(&mut set, schema);
         StatefulSetStrategy.default(&mut set);
         set
     }

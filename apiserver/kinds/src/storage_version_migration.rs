@@ -1,6 +1,6 @@
 //! StorageVersionMigration (storagemigration.k8s.io/v1): asks for all objects of a resource to be stored again.
 
-use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy, Subresource};
+use apiserver_registry::{Cell, Column, Context, Kind, Strategy, Subresource};
 use apiserver_validation::fields::Fields;
 use apiserver_validation::{Errors, Path, conditions, names};
 use keelson_objects::field::FieldError;

@@ -3,7 +3,7 @@
 
 use std::collections::HashSet;
 
-use apiserver_core::registry::{Context, Kind, Strategy};
+use apiserver_registry::{Context, Kind, Strategy};
 use apiserver_validation::fields::Fields;
 use apiserver_validation::{Errors, Path};
 use keelson_objects::field::FieldError;

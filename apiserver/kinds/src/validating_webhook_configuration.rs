@@ -1,6 +1,6 @@
 //! ValidatingWebhookConfiguration (admissionregistration.k8s.io/v1): who may refuse objects before they are stored.
 
-use apiserver_core::registry::Kind;
+use apiserver_registry::Kind;
 
 use super::webhook_configuration;
 

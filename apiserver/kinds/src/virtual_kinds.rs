@@ -1,6 +1,6 @@
 //! The kinds that are not stored and have no columns: bindings, reviews and metrics. The crate `handlers` serves them.
 
-use apiserver_core::registry::{Kind, Verb};
+use apiserver_registry::{Kind, Verb};
 
 pub fn all() -> Vec<Kind> {
     let authentication = |kind, resource| Kind::new("authentication.k8s.io", "v1", kind, resource).not_stored();

@@ -1,7 +1,7 @@
 //! VolumeAttachment (storage.k8s.io/v1): a driver is to attach a volume to a node, or did.
 
-use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy, Subresource};
-use apiserver_core::tables::cells;
+use apiserver_registry::tables::cells;
+use apiserver_registry::{Cell, Column, Context, Kind, Strategy, Subresource};
 use apiserver_validation::fields::{Fields, FieldsMut, same};
 use apiserver_validation::{Errors, Path, names};
 use keelson_objects::field::FieldError;

@@ -1,7 +1,7 @@
 //! VolumeAttributesClass (storage.k8s.io/v1): properties that a driver can give to volumes while they are used.
 
-use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy};
-use apiserver_core::tables::cells;
+use apiserver_registry::tables::cells;
+use apiserver_registry::{Cell, Column, Context, Kind, Strategy};
 use apiserver_validation::fields::{Fields, same};
 use apiserver_validation::{Errors, Path};
 use keelson_objects::field::FieldError;

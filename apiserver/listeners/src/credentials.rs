@@ -4,11 +4,11 @@
 
 use std::sync::Arc;
 
-use apiserver_core::authentication::x509::ClientCertificate;
-use apiserver_core::authentication::{Failure, Presented};
-use apiserver_core::metrics::requests::certificate_was_used;
-use apiserver_core::pipeline::Pipeline;
-use apiserver_core::user::User;
+use apiserver_auth::authentication::x509::ClientCertificate;
+use apiserver_auth::authentication::{Failure, Presented};
+use apiserver_pipeline::Pipeline;
+use apiserver_pipeline::metrics::requests::certificate_was_used;
+use apiserver_registry::user::User;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use http::header::{self, HeaderMap, HeaderValue};

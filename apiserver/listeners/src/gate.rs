@@ -6,16 +6,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use apiserver_core::audit;
-use apiserver_core::audit::{Audit, Origin, Record};
-use apiserver_core::metrics::requests;
-use apiserver_core::metrics::requests::Measurement;
-use apiserver_core::pipeline::Pipeline;
-use apiserver_core::registry::Verb;
-use apiserver_core::request_info::RequestInfo;
-use apiserver_core::user::User;
+use apiserver_auth::audit;
+use apiserver_auth::audit::{Audit, Origin, Record};
+use apiserver_auth::request_info::RequestInfo;
 use apiserver_explain::Explain;
 use apiserver_history::History;
+use apiserver_pipeline::Pipeline;
+use apiserver_pipeline::metrics::requests;
+use apiserver_pipeline::metrics::requests::Measurement;
+use apiserver_registry::Verb;
+use apiserver_registry::user::User;
 use apiserver_validation::config_file::Error;
 use clap::ArgAction;
 use keelson_formats::durations;
@@ -312,7 +312,7 @@ impl Gate {
 
     async fn authorize(&self, user: &User, info: &RequestInfo<'_>) -> Result<(), StatusError> {
         let decided = self.pipeline.authorize_request(user, info).await;
-        apiserver_core::observed::decided(user, info, decided.is_ok());
+        apiserver_cluster::observed::decided(user, info, decided.is_ok());
         audit::annotate("authorization.k8s.io/decision", || {
             if decided.is_ok() { "allow" } else { "forbid" }.to_owned()
         });

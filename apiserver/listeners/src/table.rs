@@ -154,7 +154,7 @@ static ROUTES: &[Route] = {
         route(Post, Is("/keelson/v1/images/chunk"), images(Operation::Write), BY_SIZE),
         route(Post, Is("/keelson/v1/images/commit"), images(Operation::Commit), LARGE),
         route(Post, Is("/keelson/v1/images/remove"), images(Operation::Remove), LARGE),
-        route(Any, BeginsWith(apiserver_core::caller::PREFIX), Handler::NotFound, LIGHT),
+        route(Any, BeginsWith(apiserver_cluster::caller::PREFIX), Handler::NotFound, LIGHT),
         route(GetOrHead, Is(""), Handler::Page(Page::Paths), LIGHT),
         route(GetOrHead, Is("/version"), Handler::Page(Page::Version), LIGHT),
         route(GetOrHead, Is("/metrics"), Handler::Page(Page::Metrics), METRICS),

@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use apiserver_core::cluster::Cluster;
-use apiserver_core::registry::ClusterView;
-use apiserver_core::request::Request;
+use apiserver_cluster::Cluster;
+use apiserver_cluster::request::Request;
 use apiserver_kinds::priority_class;
+use apiserver_registry::ClusterView;
 use keelson_objects::status::StatusError;
 use serde_json::{Value, json};
 

@@ -5,13 +5,13 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use apiserver_core::pipeline::Pipeline;
-use apiserver_core::registry::Verb;
-use apiserver_core::request::Request;
+use apiserver_cluster::request::Request;
+use apiserver_pipeline::Pipeline;
+use apiserver_registry::Verb;
 use bytes::Bytes;
 use keelson_objects::keys;
 use keelson_objects::status::StatusError;
-use keelson_objects::storage::{ALIASES, DEFAULT_CLASS, directories, kept, sized};
+use keelson_volumes::storage::{ALIASES, DEFAULT_CLASS, directories, kept, sized};
 use serde_json::{Value, json};
 
 const NAMESPACES: &[&str] = &["kube-system", "kube-public", "kube-node-lease", "default"];

@@ -5,12 +5,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use apiserver_core::authentication::bootstrap::token;
-use apiserver_core::authentication::bootstrap::token::{NAMESPACE, SECRET_TYPE, Token};
-use apiserver_core::certificates::bundle;
-use apiserver_core::cluster::Cluster;
-use apiserver_core::registry::{Kind, Verb};
-use apiserver_core::request::Request;
+use apiserver_auth::authentication::bootstrap::token;
+use apiserver_auth::authentication::bootstrap::token::{NAMESPACE, SECRET_TYPE, Token};
+use apiserver_cluster::Cluster;
+use apiserver_cluster::certificates::bundle;
+use apiserver_cluster::request::Request;
+use apiserver_registry::{Kind, Verb};
 use apiserver_validation::fields::Fields;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;

@@ -4,13 +4,13 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use apiserver_core::cluster::Cluster;
-use apiserver_core::registry::Kind;
+use apiserver_cluster::Cluster;
+use apiserver_registry::Kind;
 use apiserver_validation::fields::Fields;
 use keelson_objects::selector::label::Labels as _;
-use keelson_objects::storage::directories::NODE;
 use keelson_objects::{meta, time};
-use keelson_volume::outdated::Held;
+use keelson_volumes::outdated::Held;
+use keelson_volumes::storage::directories::NODE;
 use serde_json::Value;
 
 use super::survey::{all, ask, is_ready, kinds, withdraw_release};

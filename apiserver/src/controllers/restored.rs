@@ -1,4 +1,4 @@
-//! Prepares the volumes of a restored cluster, before any client reads them. [`keelson_volume::restored`] takes the decisions.
+//! Prepares the volumes of a restored cluster, before any client reads them. [`keelson_volumes::restored`] takes the decisions.
 //!
 //! A restored store begins at the revision that is the number of its incarnation. So an object with a lower revision is as the
 //! backup had it, and is changed only once.
@@ -6,15 +6,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use apiserver_core::cache::Entry;
-use apiserver_core::cluster::Cluster;
-use apiserver_core::registry::Verb;
-use apiserver_core::request::Request;
+use apiserver_cache::Entry;
+use apiserver_cluster::Cluster;
+use apiserver_cluster::request::Request;
+use apiserver_registry::Verb;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use keelson_objects::patch::merge_patch;
 use keelson_objects::status::StatusError;
+use keelson_objects::value::merge_patch;
 use keelson_process::identity::incarnation::Component;
-use keelson_volume::restored::{claim_annotations, volume_annotations};
+use keelson_volumes::restored::{claim_annotations, volume_annotations};
 use serde_json::{Map, Value, json};
 
 /// A store that takes no writes must not keep the server from starting. Nodes still retire whatever a request would discard.

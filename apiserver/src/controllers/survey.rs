@@ -1,4 +1,4 @@
-//! Asks the nodes for their copies of the volumes that are in doubt. [`keelson_volume::comparison`] takes the decisions.
+//! Asks the nodes for their copies of the volumes that are in doubt. [`keelson_volumes::comparison`] takes the decisions.
 //!
 //! It runs in the API server, since no other component may call all node agents. Several servers come to the same result.
 
@@ -7,24 +7,24 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use apiserver_core::cluster::Cluster;
-use apiserver_core::reach::agents::agent_address;
-use apiserver_core::reach::own::{get_from_agent, post_to_agent, read_from_agent};
-use apiserver_core::registry::{Kind, Verb};
-use apiserver_core::request::Request;
+use apiserver_cluster::Cluster;
+use apiserver_cluster::reach::agents::agent_address;
+use apiserver_cluster::reach::own::{get_from_agent, post_to_agent, read_from_agent};
+use apiserver_cluster::request::Request;
+use apiserver_registry::{Kind, Verb};
 use apiserver_validation::fields::Fields;
 use futures::{StreamExt as _, stream};
 use keelson_formats::quantity::Quantity;
 use keelson_objects::meta;
-use keelson_objects::patch::merge_patch;
 use keelson_objects::status::StatusError;
-use keelson_objects::storage::sized;
-use keelson_volume::Volume;
-use keelson_volume::comparison::{self, Responses};
-use keelson_volume::image::{Action, OPERATION, Operation, REPORT};
-use keelson_volume::moves::ARRIVAL;
-use keelson_volume::outdated::{AGENT_PATH, Held, KEEP_PATH, Newer, SURVEY, Survey};
-use keelson_volume::retired::Owner;
+use keelson_objects::value::merge_patch;
+use keelson_volumes::Volume;
+use keelson_volumes::comparison::{self, Responses};
+use keelson_volumes::image::{Action, OPERATION, Operation, REPORT};
+use keelson_volumes::moves::ARRIVAL;
+use keelson_volumes::outdated::{AGENT_PATH, Held, KEEP_PATH, Newer, SURVEY, Survey};
+use keelson_volumes::retired::Owner;
+use keelson_volumes::storage::sized;
 use serde::Deserialize as _;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};

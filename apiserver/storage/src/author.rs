@@ -4,7 +4,8 @@
 //! That way it reaches every server, also for a delete, and stored objects stay as earlier releases read them.
 
 use bytes::Bytes;
-use keelson_wire::etcdserverpb::{PutRequest, RequestOp, TxnRequest, request_op::Request};
+use keelson_grpc::etcdserverpb::request_op::Request;
+use keelson_grpc::etcdserverpb::{PutRequest, RequestOp, TxnRequest};
 use prost::Message;
 
 /// No kind's prefix matches it, and so the watch cache passes over it.

@@ -1,9 +1,12 @@
 //! History is kept for a while and then given up: twice in an interval, the store is compacted to where it was one
 //! interval ago. Several API servers may do so side by side; the first one's request counts.
 
-use std::{collections::VecDeque, sync::Arc, time::Duration};
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
 
-use keelson_wire::etcdserverpb::{CompactionRequest, kv_client::KvClient};
+use keelson_grpc::etcdserverpb::CompactionRequest;
+use keelson_grpc::etcdserverpb::kv_client::KvClient;
 
 use super::{Error, Store};
 

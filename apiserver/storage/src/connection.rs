@@ -1,43 +1,36 @@
 //! The task through which a thread's calls go: one connection, batches by draining, responses in any order.
 //!
-//! It opens raftstore's pipelined stream, without HTTP/2 where both are on one machine ([`keelson_wire::line`]); a store
+//! It opens raftstore's pipelined stream, without HTTP/2 where both are on one machine ([`keelson_grpc::line`]); a store
 //! that does not know it (an etcd) gets unary calls instead. When the connection is lost, the calls under way fail as
 //! `Lost` (their outcome is unknown) and the next endpoint is tried.
 
-use std::{
-    collections::HashMap,
-    fmt::Display,
-    future::poll_fn,
-    io,
-    path::Path,
-    pin::pin,
-    sync::Arc,
-    task::{Context, Poll, ready},
-    time::Duration,
-};
+use std::collections::HashMap;
+use std::fmt::Display;
+use std::future::poll_fn;
+use std::io;
+use std::path::Path;
+use std::pin::pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use futures::{Sink, SinkExt as _, Stream, StreamExt as _};
-use keelson_process::Backoff;
-use keelson_process::FileStream;
-use keelson_wire::{
-    line::{Messages, PREFACE},
-    pipeline::{BATCH_BYTES, MAX_BYTES_IN_FLIGHT, MAX_CALLS_IN_FLIGHT},
-    store::{Call, PipelineRequest, PipelineResponse, answer, call, store_client::StoreClient},
-};
-use tokio::{
-    io::{AsyncReadExt as _, AsyncWriteExt as _},
-    sync::{Semaphore, mpsc, oneshot},
-    time::Instant,
-};
+use keelson_grpc::line::{Messages, PREFACE};
+use keelson_grpc::pipeline::{BATCH_BYTES, MAX_BYTES_IN_FLIGHT, MAX_CALLS_IN_FLIGHT};
+use keelson_grpc::store::store_client::StoreClient;
+use keelson_grpc::store::{Call, PipelineRequest, PipelineResponse, answer, call};
+use keelson_process::{Backoff, FileStream};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
-use tokio_util::{codec::Framed, sync::PollSender};
-use tonic::{Code, Streaming, transport::Channel};
+use tokio_util::codec::Framed;
+use tokio_util::sync::PollSender;
+use tonic::transport::Channel;
+use tonic::{Code, Streaming};
 
-use super::{
-    Error, Pending,
-    endpoints::{Connection, Endpoints},
-    unary,
-};
+use super::endpoints::{Connection, Endpoints};
+use super::{Error, Pending, unary};
 
 /// Calls in one message.
 const BATCH: usize = 128;
@@ -358,7 +351,7 @@ async fn unary_calls(calls: &mut mpsc::Receiver<Pending>, channel: Channel) -> E
 #[cfg(test)]
 mod tests {
     use futures::future::join_all;
-    use keelson_wire::store::{Answer, ReadIndexRequest, ReadIndexResponse};
+    use keelson_grpc::store::{Answer, ReadIndexRequest, ReadIndexResponse};
 
     use super::*;
 
@@ -394,7 +387,7 @@ mod tests {
     }
 
     fn put(bytes: usize) -> call::Request {
-        call::Request::Put(keelson_wire::etcdserverpb::PutRequest {
+        call::Request::Put(keelson_grpc::etcdserverpb::PutRequest {
             value: vec![0; bytes].into(),
             ..Default::default()
         })

@@ -2,13 +2,12 @@
 //!
 //! The question is the linearizable list of members: to serve it, a member must hear from a leader and apply what is committed.
 
-use std::{
-    collections::HashMap,
-    sync::{Arc, Weak},
-    time::Duration,
-};
+use std::collections::HashMap;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
 
-use keelson_wire::etcdserverpb::{MemberListRequest, MemberListResponse, cluster_client::ClusterClient};
+use keelson_grpc::etcdserverpb::cluster_client::ClusterClient;
+use keelson_grpc::etcdserverpb::{MemberListRequest, MemberListResponse};
 use parking_lot::Mutex;
 use tonic::transport::Channel;
 

@@ -3,8 +3,10 @@
 //! A value that cannot be decrypted does not fail the range or the watch that brings it, or one lost key would stop the cache of
 //! all kinds. It goes on as a marker with the reason, which [`undecryptable`] reads.
 
-use keelson_wire::etcdserverpb::{TxnRequest, TxnResponse, request_op::Request, response_op::Response};
-use keelson_wire::mvccpb::KeyValue;
+use keelson_grpc::etcdserverpb::request_op::Request;
+use keelson_grpc::etcdserverpb::response_op::Response;
+use keelson_grpc::etcdserverpb::{TxnRequest, TxnResponse};
+use keelson_grpc::mvccpb::KeyValue;
 use tonic::Code;
 
 use super::Error;

@@ -1,7 +1,7 @@
 //! What is wrong with the store, for `keelson why`.
 
-use keelson_wire::etcdserverpb::maintenance_client::MaintenanceClient;
-use keelson_wire::etcdserverpb::{AlarmRequest, AlarmType};
+use keelson_grpc::etcdserverpb::maintenance_client::MaintenanceClient;
+use keelson_grpc::etcdserverpb::{AlarmRequest, AlarmType};
 
 use super::{Error, Store};
 

@@ -2,13 +2,12 @@
 
 use std::time::{Duration, Instant};
 
-use keelson_wire::etcdserverpb::{LeaseGrantRequest, lease_client::LeaseClient};
+use keelson_grpc::etcdserverpb::LeaseGrantRequest;
+use keelson_grpc::etcdserverpb::lease_client::LeaseClient;
 use tokio::sync::Mutex;
 
-use super::{
-    Error,
-    endpoints::{Connection, Endpoints},
-};
+use super::Error;
+use super::endpoints::{Connection, Endpoints};
 
 /// How long one lease is handed out.
 const REUSE: Duration = Duration::from_secs(60);

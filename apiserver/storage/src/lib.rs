@@ -39,10 +39,10 @@ pub use encryption::undecryptable;
 pub use endpoints::{ConfigurationError, Connection, Endpoints, StoreTls, connect_by_tcp, with_tls, with_tls_trusting};
 pub use error::Error;
 pub use extra_operation::ExtraOperation;
+use keelson_grpc::etcdserverpb::{RangeRequest, RangeResponse, WatchResponse};
+use keelson_grpc::mvccpb::event::EventType;
+use keelson_grpc::store::{ReadIndexRequest, answer, call};
 use keelson_process::{Backoff, Eagerness};
-use keelson_wire::etcdserverpb::{RangeRequest, RangeResponse, WatchResponse};
-use keelson_wire::mvccpb::event::EventType;
-use keelson_wire::store::{ReadIndexRequest, answer, call};
 use leases::Leases;
 pub use pages::Pages;
 pub use per_thread::{Lane, PerThread};
@@ -81,7 +81,7 @@ impl Pending {
         reply: oneshot::Sender<Result<answer::Response, Error>>,
     ) -> Result<Pending, Error> {
         let bytes = request.encoded_len();
-        if bytes > keelson_wire::pipeline::MAX_CALL_BYTES {
+        if bytes > keelson_grpc::pipeline::MAX_CALL_BYTES {
             let message = format!("etcdserver: request is too large: it has {bytes} bytes, which no store accepts");
             return Err(Error::Refused { code: tonic::Code::InvalidArgument, message });
         }
@@ -256,18 +256,18 @@ impl Store {
 
     /// The same for the renewal of a Lease, which a power cut may undo.
     pub async fn commit_renewal(&self, write: &Write) -> Result<Outcome, Error> {
-        self.transact(write, write.to_marked(keelson_wire::RENEWAL), None).await
+        self.transact(write, write.to_marked(keelson_grpc::RENEWAL), None).await
     }
 
     /// As [`commit_by`](Self::commit_by), for a write that a full store is to take from its reserve.
     pub async fn commit_essential(&self, write: &Write, author: Option<&author::Author>) -> Result<Outcome, Error> {
-        self.transact(write, write.to_marked(keelson_wire::ESSENTIAL), author).await
+        self.transact(write, write.to_marked(keelson_grpc::ESSENTIAL), author).await
     }
 
     async fn transact(
         &self,
         write: &Write,
-        mut request: keelson_wire::etcdserverpb::TxnRequest,
+        mut request: keelson_grpc::etcdserverpb::TxnRequest,
         mut author: Option<&author::Author>,
     ) -> Result<Outcome, Error> {
         let rules = self.encryption.rules();

@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
-use keelson_wire::etcdserverpb::{Member, MemberListRequest, StatusRequest};
-use keelson_wire::etcdserverpb::{cluster_client::ClusterClient, maintenance_client::MaintenanceClient};
-use keelson_wire::paths::{MemberProbeRequest, Path, member_paths_client::MemberPathsClient};
+use keelson_grpc::etcdserverpb::cluster_client::ClusterClient;
+use keelson_grpc::etcdserverpb::maintenance_client::MaintenanceClient;
+use keelson_grpc::etcdserverpb::{Member, MemberListRequest, StatusRequest};
+use keelson_grpc::paths::member_paths_client::MemberPathsClient;
+use keelson_grpc::paths::{MemberProbeRequest, Path};
 use serde::Serialize;
 use tokio::time::timeout;
 
@@ -41,7 +43,7 @@ impl Store {
     pub async fn member_paths(&self) -> Vec<Path> {
         let members = self.list_members().await.ok().filter(|members| members.len() > 1).unwrap_or_default();
         let probes = members.into_iter().map(|member| async move {
-            let url = member.client_ur_ls.first()?.trim_start_matches(keelson_wire::WITNESS_SCHEME);
+            let url = member.client_ur_ls.first()?.trim_start_matches(keelson_grpc::WITNESS_SCHEME);
             let mut client = MemberPathsClient::new(timeout(TIMEOUT, self.endpoints.dial(url)).await.ok()?.ok()?);
             let response = timeout(PROBE_TIMEOUT, client.probe(MemberProbeRequest {})).await.ok()?.ok()?;
             Some((member.name, response.into_inner().paths))
@@ -65,7 +67,7 @@ impl Store {
 
     async fn ask(&self, member: Member) -> MemberStatus {
         let asking = async {
-            let url = member.client_ur_ls.first()?.trim_start_matches(keelson_wire::WITNESS_SCHEME);
+            let url = member.client_ur_ls.first()?.trim_start_matches(keelson_grpc::WITNESS_SCHEME);
             let channel = self.endpoints.dial(url).await.ok()?;
             Some(MaintenanceClient::new(channel).status(StatusRequest {}).await.ok()?.into_inner())
         };

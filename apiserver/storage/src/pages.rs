@@ -1,9 +1,9 @@
 //! Reads a range of any size, in pages that are bounded in bytes and have one revision.
 
 use bytes::Bytes;
-use keelson_wire::etcdserverpb::RangeRequest;
-use keelson_wire::mvccpb::KeyValue;
-use keelson_wire::paging::{Pager, prefix_end};
+use keelson_grpc::etcdserverpb::RangeRequest;
+use keelson_grpc::mvccpb::KeyValue;
+use keelson_grpc::paging::{Pager, prefix_end};
 
 use super::{Error, Store};
 

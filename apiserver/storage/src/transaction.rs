@@ -1,15 +1,14 @@
 //! The one transaction that the API server makes: write a key if it is still at the revision that was read.
 
 use bytes::Bytes;
-use keelson_wire::{
-    etcdserverpb::{
-        Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest, TxnResponse, compare,
-        request_op::Request, response_op,
-    },
-    mvccpb::KeyValue,
+use keelson_grpc::etcdserverpb::request_op::Request;
+use keelson_grpc::etcdserverpb::{
+    Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest, TxnResponse, compare, response_op,
 };
+use keelson_grpc::mvccpb::KeyValue;
 
-use super::{Error, ExtraOperation, encrypted::require_decrypted};
+use super::encrypted::require_decrypted;
+use super::{Error, ExtraOperation};
 
 /// A value in the store, with the revisions at which its key was created and last modified.
 #[derive(Debug, Clone, PartialEq)]
@@ -196,7 +195,7 @@ fn read(key: Bytes) -> RequestOp {
 
 #[cfg(test)]
 mod tests {
-    use keelson_wire::etcdserverpb::{RangeResponse, ResponseHeader, ResponseOp};
+    use keelson_grpc::etcdserverpb::{RangeResponse, ResponseHeader, ResponseOp};
 
     use super::*;
 

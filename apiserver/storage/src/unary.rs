@@ -1,15 +1,14 @@
 //! Plain unary calls, for stores that do not have the pipelined stream (an etcd).
 
 use bytes::Bytes;
-use keelson_wire::{
-    etcdserverpb::{RangeRequest, kv_client::KvClient},
-    store::{ReadIndexResponse, answer, call},
-};
+use keelson_grpc::etcdserverpb::RangeRequest;
+use keelson_grpc::etcdserverpb::kv_client::KvClient;
+use keelson_grpc::store::{ReadIndexResponse, answer, call};
 use tonic::transport::Channel;
 
 use super::Error;
 
-pub(super) const MESSAGE_LIMIT: usize = keelson_wire::paging::MAX_RESPONSE_BYTES;
+pub(super) const MESSAGE_LIMIT: usize = keelson_grpc::paging::MAX_RESPONSE_BYTES;
 
 pub(super) async fn call(channel: Channel, request: call::Request) -> Result<answer::Response, Error> {
     let mut client =

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 
 use http::{Method, Response};
-use keelson_wire::api::{CallRequest, Target, Verb};
+use keelson_grpc::api::{CallRequest, Target, Verb};
 use serde_json::{Value, json};
 
 use crate::harness::{ADMIN, Cluster, Events, NOBODY, eventually};

@@ -1,7 +1,8 @@
 //! What is authorized is what is done, on the REST port and on the gRPC port.
 
 use http::Method;
-use keelson_wire::api::{CallRequest, Options, Target, Verb, WatchRequest, api_client::ApiClient};
+use keelson_grpc::api::api_client::ApiClient;
+use keelson_grpc::api::{CallRequest, Options, Target, Verb, WatchRequest};
 use serde_json::{Value, json};
 use tonic::transport::Channel;
 

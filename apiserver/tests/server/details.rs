@@ -1,6 +1,6 @@
 //! Small things that clients rely on. What is expected is what a kube-apiserver returns.
 
-use apiserver_core::{cache, registry::Kind};
+use apiserver_registry::Kind;
 use http::Method;
 use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
@@ -152,7 +152,7 @@ fn a_trace_is_cut_out_wherever_it_stands_and_can_be_put_back() {
     ];
     for (stored, shown) in table {
         let object = json!({"metadata": {"labels": {TRACE: "label"}, "annotations": stored}});
-        let entry = cache::decode(&kind, "a/b", &cache::encode(&object), 7).unwrap();
+        let entry = apiserver_cache::decode(&kind, "a/b", &apiserver_cache::encode(&object), 7).unwrap();
         assert_eq!((&entry.value().unwrap()["metadata"]["annotations"], entry.traceparent()), (&shown, Some("00-1")));
         assert_eq!(serde_json::from_slice::<Value>(&entry.traced_json()).unwrap()["metadata"]["annotations"], stored);
     }

@@ -5,10 +5,12 @@ mod plugin;
 use std::path::Path;
 use std::sync::Arc;
 
-use base64::{Engine, engine::general_purpose::STANDARD};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use http::Method;
+use keelson_grpc::etcdserverpb::kv_client::KvClient;
+use keelson_grpc::etcdserverpb::{PutRequest, RangeRequest};
 use keelson_wait::eventually;
-use keelson_wire::etcdserverpb::{PutRequest, RangeRequest, kv_client::KvClient};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};

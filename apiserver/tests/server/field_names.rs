@@ -6,7 +6,7 @@
 use std::collections::{HashMap, HashSet};
 use std::path::{Path, PathBuf};
 
-use keelson_objects::schema::{SchemaRef, Shape, builtin};
+use apiserver_schema::{SchemaRef, Shape, builtin};
 use regex::Regex;
 
 /// Keys of maps, and the members of JSON that is no built-in type.

@@ -1,11 +1,11 @@
 //! The gRPC listener end to end: calls, watches, and the guard that stops a leader who no longer is one.
 
-use crate::harness::Cluster;
-use keelson_wire::api::{
-    CallRequest, CallResponse, LeaderGuard, Target, Verb, WatchRequest, api_client::ApiClient, watch_event,
-};
+use keelson_grpc::api::api_client::ApiClient;
+use keelson_grpc::api::{CallRequest, CallResponse, LeaderGuard, Target, Verb, WatchRequest, watch_event};
 use serde_json::{Value, json};
 use tonic::transport::Channel;
+
+use crate::harness::Cluster;
 
 fn target(group: &str, resource: &str, name: &str) -> Option<Target> {
     Some(Target {

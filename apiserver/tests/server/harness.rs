@@ -1,29 +1,24 @@
 //! A real API server in this process, over a real store (etcd from PATH, or what KEELSON_TEST_STORE names), with
 //! certificates of its own; and a small REST client that speaks to it as kubectl does.
 
-use std::{
-    net::Ipv4Addr,
-    path::Path,
-    process::{Child, Command, Stdio},
-    sync::{
-        Arc,
-        atomic::{AtomicU16, Ordering},
-    },
-    time::Duration,
-};
+use std::net::Ipv4Addr;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU16, Ordering};
+use std::time::Duration;
 
 use apiserver::Addresses;
 use clap::Parser;
 use http::{Method, Request, StatusCode};
 use http_body_util::{BodyExt, Full};
-use hyper::{
-    body::{Bytes, Incoming},
-    client::conn::http2,
-};
+use hyper::body::{Bytes, Incoming};
+use hyper::client::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use keelson_process::{Process, Shutdown, identity::TlsFiles};
+use keelson_grpc::api::api_client::ApiClient;
+use keelson_process::identity::TlsFiles;
+use keelson_process::{Process, Shutdown};
 pub use keelson_wait::eventually;
-use keelson_wire::api::api_client::ApiClient;
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::net::TcpStream;
@@ -304,7 +299,8 @@ impl Cluster {
     }
 
     fn anonymous_tls(&self) -> Arc<rustls::ClientConfig> {
-        use rustls::pki_types::{CertificateDer, pem::PemObject};
+        use rustls::pki_types::CertificateDer;
+        use rustls::pki_types::pem::PemObject;
         let ca = CertificateDer::from_pem_file(self.directory.path().join("ca.crt")).expect("the CA");
         let mut roots = rustls::RootCertStore::empty();
         roots.add(ca).expect("a CA");

@@ -1,7 +1,7 @@
 //! A server with little memory serves all that it has accepted, and rejects what it could not hold.
 
 use http::Method;
-use keelson_wire::api::{CallRequest, Options, Target, Verb};
+use keelson_grpc::api::{CallRequest, Options, Target, Verb};
 use serde_json::{Value, json};
 
 use crate::harness::{ADMIN, Cluster, Events, eventually};
@@ -51,7 +51,7 @@ async fn objects_beyond_memory_are_served_in_every_form_and_after_a_restart() {
         let (_, _, body) = client.send(Method::GET, &selected, &[("accept", accept)], "").await;
         let list: Value = match accept {
             "application/json" => serde_json::from_slice(&body).expect("JSON"),
-            _ => keelson_objects::protobuf::decode(&body).expect("protobuf"),
+            _ => apiserver_schema::protobuf::decode(&body).expect("protobuf"),
         };
         assert!(is_whole(list["items"].as_array().expect("items")), "{accept}");
     }

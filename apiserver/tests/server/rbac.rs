@@ -157,7 +157,7 @@ async fn a_node_reads_what_its_pods_use() {
 #[tokio::test(flavor = "multi_thread")]
 async fn what_charts_and_controllers_count_on_is_there() {
     let (cluster, mut admin) = Cluster::with_admin().await;
-    for (resource, namespace, object) in apiserver_core::authorization::policy::seeds() {
+    for (resource, namespace, object) in apiserver_auth::authorization::policy::seeds() {
         let within = if namespace.is_empty() { String::new() } else { format!("/namespaces/{namespace}") };
         let path = format!("{RBAC}{within}/{resource}/{}", keelson_objects::meta::name(&object));
         assert_eq!(admin.json(Method::GET, &path, Value::Null).await.0, 200, "{path}");

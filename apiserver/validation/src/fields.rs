@@ -3,7 +3,7 @@
 //! The decoder has checked types against the schema before a strategy sees an object, so a field of the wrong type
 //! reads as absent here instead of being an error a second time.
 
-use keelson_objects::{schema, value::member};
+use keelson_objects::value::member;
 use serde::{Deserialize, Deserializer};
 use serde_json::{Map, Value};
 
@@ -153,10 +153,12 @@ pub fn same(left: &Value, right: &Value) -> bool {
 
 /// Equality by the schema of a type of `k8s.io/api`, such as `rbac.v1.Subject`.
 pub fn same_as(type_name: &str, left: &Value, right: &Value) -> bool {
-    let schema = schema::builtin().definition(&format!("io.k8s.api.{type_name}")).expect("the name of a built-in type");
+    let schema = apiserver_schema::builtin()
+        .definition(&format!("io.k8s.api.{type_name}"))
+        .expect("the name of a built-in type");
     let none = Value::Object(Map::new());
     let [left, right] = [left, right].map(|value| if value.is_null() { &none } else { value });
-    schema::equivalent(left, right, schema)
+    apiserver_schema::equivalent(left, right, schema)
 }
 
 /// Null, or Go's zero value.
@@ -173,8 +175,9 @@ pub fn is_empty(value: &Value) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::json;
+
+    use super::*;
 
     #[test]
     fn only_null_and_an_empty_list_are_the_same_as_absence() {

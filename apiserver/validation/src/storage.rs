@@ -1,7 +1,7 @@
 //! What volumes and claims have in common: the validation and the columns of sizes, modes and classes.
 
 use keelson_formats::quantity::Quantity;
-use keelson_objects::storage::{BETA_CLASS, BETA_DEFAULT_CLASS, DEFAULT_CLASS};
+use keelson_volumes::storage::{BETA_CLASS, BETA_DEFAULT_CLASS, DEFAULT_CLASS};
 use serde_json::Value;
 
 use super::{Errors, Path};

@@ -10,8 +10,8 @@ use keelson_client::events::EventRecorder;
 use keelson_client::informer::Informer;
 use keelson_client::storage::{claim_behind, claim_of, volume_name};
 use keelson_formats::quantity::{Format, Quantity};
-use keelson_objects::storage::{PROVISIONED_BY, directories};
-use keelson_volume::standby;
+use keelson_volumes::standby;
+use keelson_volumes::storage::{PROVISIONED_BY, directories};
 
 use crate::objects::meta;
 use crate::objects::slim::Pod;

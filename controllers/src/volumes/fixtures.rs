@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use keelson_client::local_volumes::annotation_patch;
-use keelson_objects::patch::merge_patch;
-use keelson_objects::storage::{BIND_COMPLETED, PROVISIONED_BY, directories};
+use keelson_objects::value::merge_patch;
+use keelson_volumes::storage::{BIND_COMPLETED, PROVISIONED_BY, directories};
 use serde_json::{Value, json};
 
 use super::writes::{Verb, Write};

@@ -6,10 +6,10 @@ use keelson_client::informer::Informer;
 use keelson_client::local_volumes::{node_of, shape, state_of};
 use keelson_client::snapshots::{VolumeSnapshot, VolumeSnapshotContent};
 use keelson_client::{Client, Error};
-use keelson_objects::storage::directories::{CREATE, NODE};
-use keelson_objects::storage::sized::{Mode, PROVISIONER, Shape};
-use keelson_objects::storage::snapshots;
-use keelson_volume::image::{Action, Source};
+use keelson_volumes::image::{Action, Source};
+use keelson_volumes::storage::directories::{CREATE, NODE};
+use keelson_volumes::storage::sized::{Mode, PROVISIONER, Shape};
+use keelson_volumes::storage::snapshots;
 
 use crate::objects::meta;
 use crate::objects::storage::{is_local, quantity};

@@ -2,9 +2,9 @@
 
 use k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use keelson_client::local_volumes::{affinity_on, annotation_patch, image_mode, path_on, state_of};
-use keelson_objects::storage::directories::{CREATE, NODE};
-use keelson_volume::moves::{self, ARRIVAL, Arrival};
-use keelson_volume::standby::{FAILOVER, PAIR, PROTECTION, REPORT, SUPERSEDED, UNPLACED};
+use keelson_volumes::moves::{self, ARRIVAL, Arrival};
+use keelson_volumes::standby::{FAILOVER, PAIR, PROTECTION, REPORT, SUPERSEDED, UNPLACED};
+use keelson_volumes::storage::directories::{CREATE, NODE};
 use serde_json::{Value, json};
 
 use crate::objects::meta;
@@ -19,15 +19,15 @@ pub fn patch(volume: &PersistentVolume, to: &Node, arrival: Arrival) -> Option<V
     annotations[PAIR] = json!(after.pair);
     annotations[REPORT] = json!(after.report);
     annotations[UNPLACED] = json!(after.unplaced);
-    annotations[keelson_volume::sharing::SERVER] = Value::Null;
+    annotations[keelson_volumes::sharing::SERVER] = Value::Null;
     annotations[PROTECTION] = Value::Null;
     if after.image.operation.is_some() {
-        annotations[keelson_volume::image::REPORT] = json!(after.image.report);
+        annotations[keelson_volumes::image::REPORT] = json!(after.image.report);
     }
     annotations[FAILOVER] = json!(after.failover);
     annotations[SUPERSEDED] = json!(after.superseded);
     let mut patch = annotation_patch(volume.metadata.resource_version.as_deref(), annotations);
-    patch["metadata"]["labels"] = json!({NODE: after.node, keelson_volume::standby::NODE: after.standby()});
+    patch["metadata"]["labels"] = json!({NODE: after.node, keelson_volumes::standby::NODE: after.standby()});
     patch["spec"] = json!({"local": {"path": path}, "nodeAffinity": affinity_on(to, after.is_shared())});
     Some(patch)
 }

@@ -1,4 +1,4 @@
-//! Lists on each shared volume the nodes that may mount it. [`keelson_volume::sharing`] describes the whole protocol.
+//! Lists on each shared volume the nodes that may mount it. [`keelson_volumes::sharing`] describes the whole protocol.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use keelson_client::informer::Informer;
 use keelson_client::local_volumes::{annotate, health, is_shared, state_of};
 use keelson_client::{Cached as _, Client, ObjectKey};
-use keelson_volume::sharing::{self, CLIENTS, User};
+use keelson_volumes::sharing::{self, CLIENTS, User};
 use parking_lot::Mutex;
 use serde_json::json;
 use tokio::time::Instant;

@@ -13,9 +13,9 @@ use flate2::Compression;
 use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
 use jiff::Timestamp;
-use keelson_cli::{Error, Result};
 use keelson_files::damage::{Failure, examine};
-use keelson_supervisor::files::{retried, seal};
+use keelson_machine::files::{retried, seal};
+use keelson_terminal::{Error, Result};
 use serde::{Deserialize, Serialize};
 
 use super::passphrase::Passphrases;
@@ -183,10 +183,10 @@ impl Index {
 
 #[cfg(test)]
 mod tests {
+    use keelson_machine::files;
     use rand::{RngExt, SeedableRng};
 
     use super::*;
-    use keelson_supervisor::files;
 
     #[test]
     fn a_backup_whose_passphrase_had_a_byte_order_mark_opens() -> io::Result<()> {

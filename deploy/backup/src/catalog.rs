@@ -4,9 +4,10 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use keelson_cli::{Result, output};
-use keelson_supervisor::cluster::Layout;
-use keelson_supervisor::{files, incarnation};
+use keelson_machine::cluster::Layout;
+use keelson_machine::files;
+use keelson_membership::incarnation;
+use keelson_terminal::{Result, output};
 
 use super::archive::Index;
 use super::passphrase::Passphrases;

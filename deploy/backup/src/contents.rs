@@ -7,13 +7,15 @@ use std::io::{self, Read};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Component, Path, PathBuf};
 
-use keelson_cli::{Result, manifests};
 use keelson_formats::json::Limits;
 use keelson_formats::yaml::parse_yaml;
-use keelson_supervisor::cluster::{Cluster, Layout};
-use keelson_supervisor::files::relocate::LOST_AND_FOUND;
-use keelson_supervisor::files::{self, retried};
-use keelson_supervisor::pki::Pairs;
+use keelson_machine::cluster::{Cluster, Layout};
+use keelson_machine::files;
+use keelson_machine::files::relocate::LOST_AND_FOUND;
+use keelson_machine::files::retried;
+use keelson_machine::pki::Pairs;
+use keelson_remote::manifests;
+use keelson_terminal::Result;
 
 use super::archive::{ELSEWHERE, Entry, Missing};
 use super::references::{self, Kind, Reference};
@@ -212,7 +214,7 @@ impl Contents {
 mod tests {
     use std::os::unix::fs::symlink;
 
-    use keelson_supervisor::cluster::{Network, Settings};
+    use keelson_machine::cluster::{Network, Settings};
 
     use super::*;
 

@@ -9,10 +9,11 @@ use std::io::ErrorKind;
 use std::path::PathBuf;
 
 use jiff::{SignedDuration, Timestamp};
-use keelson_cli::{Error, Result};
 use keelson_files::damage::Failure;
-use keelson_supervisor::cluster::{Cluster, Layout};
-use keelson_supervisor::{files, keys};
+use keelson_machine::cluster::{Cluster, Layout};
+use keelson_machine::files;
+use keelson_membership::keys;
+use keelson_terminal::{Error, Result};
 use serde::{Deserialize, Serialize};
 
 use super::archive::{self, Index};

@@ -5,10 +5,10 @@ use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use keelson_cli::{Error, Result};
-use keelson_copier::frame::MAX_BYTES;
 use keelson_files::Durable;
-use keelson_supervisor::files;
+use keelson_machine::files;
+use keelson_terminal::{Error, Result};
+use keelson_volumes::copier::frame::MAX_BYTES;
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 
 use super::s3::Session;

@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
-use keelson_cli::{Error, Result, output, prompt};
-use keelson_supervisor::files;
+use keelson_machine::files;
+use keelson_terminal::{Error, Result, output, prompt};
 
 /// The variable that counts as `--passphrase-file`.
 const VARIABLE: &str = "KEELSON_PASSPHRASE_FILE";

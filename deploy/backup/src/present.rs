@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
-use keelson_cli::{Error, Result, in_time};
-use keelson_images::catalog;
+use keelson_grpc::etcdserverpb::kv_client::KvClient;
+use keelson_grpc::etcdserverpb::maintenance_client::MaintenanceClient;
+use keelson_grpc::etcdserverpb::{RangeRequest, StatusRequest};
+use keelson_grpc::mvccpb::KeyValue;
+use keelson_grpc::paging::prefix_end;
+use keelson_machine::cluster::Layout;
+use keelson_machine::store::{Access, each_pair};
 use keelson_objects::meta;
-use keelson_supervisor::cluster::Layout;
-use keelson_supervisor::store::{Access, each_pair};
-use keelson_wire::etcdserverpb::kv_client::KvClient;
-use keelson_wire::etcdserverpb::maintenance_client::MaintenanceClient;
-use keelson_wire::etcdserverpb::{RangeRequest, StatusRequest};
-use keelson_wire::mvccpb::KeyValue;
-use keelson_wire::paging::prefix_end;
+use keelson_pushed_images::catalog;
+use keelson_terminal::{Error, Result, in_time};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use tonic::transport::Channel;

@@ -1,7 +1,7 @@
 //! Which files a flag or a configuration file names. Nothing here reads one.
 
-use keelson_supervisor::cluster::networking::CNI_CONFIGURATIONS;
-use keelson_supervisor::cluster::{Cluster, Part};
+use keelson_machine::cluster::networking::CNI_CONFIGURATIONS;
+use keelson_machine::cluster::{Cluster, Part};
 use serde_json::Value;
 
 /// Where the node agent finds registries' certificates unless it is told otherwise.

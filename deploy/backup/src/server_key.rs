@@ -3,9 +3,10 @@
 use std::path::PathBuf;
 
 use aws_lc_rs::agreement::{self, PrivateKey, UnparsedPublicKey, X25519};
-use keelson_cli::{Error, Result};
-use keelson_supervisor::cluster::Layout;
-use keelson_supervisor::files::{self, seal};
+use keelson_machine::cluster::Layout;
+use keelson_machine::files;
+use keelson_machine::files::seal;
+use keelson_terminal::{Error, Result};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 

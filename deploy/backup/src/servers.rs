@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Node;
-use keelson_supervisor::api;
-use keelson_supervisor::cluster::Layout;
+use keelson_machine::api;
+use keelson_machine::cluster::Layout;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 

@@ -5,8 +5,8 @@ use std::fmt::{self, Display, Formatter};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use keelson_cli::{Error, Result};
-use keelson_supervisor::files;
+use keelson_machine::files;
+use keelson_terminal::{Error, Result};
 use serde::{Deserialize, Serialize};
 
 use super::s3::{self, Bucket};

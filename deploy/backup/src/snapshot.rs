@@ -6,10 +6,10 @@ use std::io::{self, BufReader, Read};
 use std::path::Path;
 
 use bytes::Bytes;
-use keelson_cli::{Error, Result};
-use keelson_supervisor::keys;
-use keelson_wire::mvccpb::KeyValue;
-use keelson_wire::raft::{Record, StateHead};
+use keelson_grpc::mvccpb::KeyValue;
+use keelson_grpc::raft::{Record, StateHead};
+use keelson_membership::keys;
+use keelson_terminal::{Error, Result};
 use prost::Message;
 
 /// The magic and the format, before the records. Zeros and a checksum follow them.

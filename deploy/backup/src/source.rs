@@ -7,8 +7,8 @@ use clap::Args;
 use jiff::civil::{Date, Time};
 use jiff::{Timestamp, Zoned};
 use keelson_cli::history::when;
-use keelson_cli::{Error, Result, say};
-use keelson_supervisor::cluster::Layout;
+use keelson_machine::cluster::Layout;
+use keelson_terminal::{Error, Result, say};
 
 use crate::passphrase::Passphrases;
 use crate::retention::{Extent, Name, PREFIX};

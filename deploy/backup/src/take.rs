@@ -4,11 +4,12 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use jiff::Timestamp;
-use keelson_cli::{Error, Result, output};
-use keelson_supervisor::cluster::{Cluster, Layout};
-use keelson_supervisor::files::{self, seal};
-use keelson_supervisor::keys;
-use keelson_supervisor::store::{self, Access};
+use keelson_machine::cluster::{Cluster, Layout};
+use keelson_machine::files::seal;
+use keelson_machine::store::Access;
+use keelson_machine::{files, store};
+use keelson_membership::keys;
+use keelson_terminal::{Error, Result, output};
 use sha2::{Digest, Sha256};
 
 use super::archive::{self, Entry, Index, Missing};

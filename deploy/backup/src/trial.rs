@@ -7,9 +7,10 @@
 
 use std::path::PathBuf;
 
-use keelson_cli::{Error, Result};
-use keelson_supervisor::cluster::{Cluster, Flags, Layout, Network, Networking, Settings};
-use keelson_supervisor::{files, incarnation};
+use keelson_machine::cluster::{Cluster, Flags, Layout, Network, Networking, Settings};
+use keelson_machine::files;
+use keelson_membership::incarnation;
+use keelson_terminal::{Error, Result};
 
 pub const NOTICE: &str = "This is a trial restore: only its API runs, on loopback, and it reaches no other machine. \
     To remove it: keelson down --purge";

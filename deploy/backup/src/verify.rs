@@ -9,11 +9,12 @@ use std::process::{Command, Stdio};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use jiff::Timestamp;
-use keelson_cli::{Error, Result};
+use keelson_grpc::mvccpb::KeyValue;
+use keelson_machine::cluster::{Cluster, Layout};
+use keelson_machine::{files, host, pki};
+use keelson_membership::keys;
 use keelson_objects::meta;
-use keelson_supervisor::cluster::{Cluster, Layout};
-use keelson_supervisor::{files, keys, machine, pki};
-use keelson_wire::mvccpb::KeyValue;
+use keelson_terminal::{Error, Result};
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -76,7 +77,7 @@ pub fn unpacked(backup: &Layout) -> Result<Verified> {
     let cluster =
         cluster.ok_or_else(|| Error::new("it has no server's configuration, as `keelson backup` saves it"))?;
     let file = backup.root().join(archive::SNAPSHOT);
-    let status = Command::new(machine::component("raftstore")?).args(["snapshot", "status"]).arg(&file).output();
+    let status = Command::new(host::component("raftstore")?).args(["snapshot", "status"]).arg(&file).output();
     let status = status.map_err(|error| Error::tried("run raftstore", error))?;
     if !status.status.success() {
         let said = String::from_utf8_lossy(&status.stderr).replace(&format!("{}/", backup.root().display()), "");
@@ -198,7 +199,7 @@ fn check_encryption(
     each: impl FnOnce(&mut Sink<'_>) -> Result<()>,
 ) -> Result<Decryption> {
     let failed = |error| Error::tried("run apiserver", error);
-    let mut command = Command::new(machine::component("apiserver")?);
+    let mut command = Command::new(host::component("apiserver")?);
     command.arg("check-encryption").arg(config).args(flags);
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().map_err(failed)?;

@@ -4,11 +4,11 @@
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
-use keelson_cli::{Error, Result};
 use keelson_files::{Draft, Volatile};
-use keelson_supervisor::cluster::Layout;
-use keelson_supervisor::files;
-use keelson_supervisor::store::room;
+use keelson_machine::cluster::Layout;
+use keelson_machine::files;
+use keelson_machine::store::room;
+use keelson_terminal::{Error, Result};
 use nix::fcntl::{Flock, FlockArg};
 
 pub struct Workspace {
@@ -24,7 +24,7 @@ pub fn state(layout: &Layout) -> PathBuf {
 /// It is held during a scheduled backup, and during all work on the repositories of volumes.
 pub fn lock(layout: &Layout) -> Result<Flock<File>> {
     if state(layout).exists() && try_lock(&state(layout)).is_none() {
-        keelson_cli::output::warn("Waiting for another backup or restore on this server ...");
+        keelson_terminal::output::warn("Waiting for another backup or restore on this server ...");
     }
     files::lock(&state(layout))
 }

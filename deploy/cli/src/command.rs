@@ -3,9 +3,7 @@
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
-
-use crate::error::{Error, Result};
-use crate::{output, platform};
+use keelson_terminal::{Error, Result, output, platform};
 
 // Which cluster is meant, and what to do there. A doc comment here would replace that of `Options` in the help.
 #[derive(Args)]

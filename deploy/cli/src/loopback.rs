@@ -14,11 +14,10 @@ use hyper::body::{Frame, Incoming};
 use hyper::header::{self, HeaderName, HeaderValue};
 use hyper::{HeaderMap, Request, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
+use keelson_terminal::{Error, Result};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
-
-use crate::error::{Error, Result};
 
 const CONNECTIONS: usize = 256;
 /// For a TLS handshake, and for the head of a request.

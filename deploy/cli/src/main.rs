@@ -5,9 +5,10 @@
 use clap::Parser;
 use keelson_cli::command::{self, Nested, With};
 use keelson_cli::explain::{network, plan, why};
-use keelson_cli::remote::Options as Remote;
-use keelson_cli::{help, history, images, output, trace, ui, volumes};
+use keelson_cli::{help, history, images, trace, ui, volumes};
 use keelson_formats::version;
+use keelson_remote::Options as Remote;
+use keelson_terminal::output;
 
 #[derive(Parser)]
 #[command(name = "kubectl-keelson", bin_name = "kubectl keelson", version = version::text(), about = "Explain a Keelson cluster")]

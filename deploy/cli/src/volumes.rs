@@ -6,21 +6,21 @@ use std::time::Duration;
 use clap::Args;
 use futures::StreamExt as _;
 use jiff::Timestamp;
-use keelson_backup_state::{ClaimReport, Report, Severity};
 use keelson_objects::meta;
-use keelson_objects::storage::directories::NODE;
-use keelson_volume::moves::{self, Stage};
-use keelson_volume::retired::Retired;
-use keelson_volume::standby::Checks;
-use keelson_volume::{State, Summary, Volume};
+use keelson_remote::{Remote, keelson_path};
+use keelson_terminal::output::Format;
+use keelson_terminal::{Result, in_time, output};
+use keelson_volumes::backups::{ClaimReport, Report, Severity};
+use keelson_volumes::moves::{self, Stage};
+use keelson_volumes::retired::Retired;
+use keelson_volumes::standby::Checks;
+use keelson_volumes::storage::directories::NODE;
+use keelson_volumes::{State, Summary, Volume};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::error::{Result, in_time};
 use crate::history::when;
-use crate::output::{self, Format};
-use crate::remote::{self, Remote, keelson_path};
 
 const NODE_TIMEOUT: Duration = Duration::from_secs(5);
 /// After a node's power cut, each idle connection that the API server still has to it fails one request.
@@ -124,7 +124,7 @@ pub(crate) async fn claims(remote: &Remote, namespace: &str) -> Result<Vec<Claim
     let in_seconds = |time: Timestamp| format!("{time:.0}");
     let volumes: HashMap<_, _> =
         volumes.items.iter().filter_map(|it| Some((it["spec"]["claimRef"]["uid"].as_str()?, it))).collect();
-    let has_standbys = volumes.values().any(|volume| meta::label(volume, keelson_volume::standby::NODE).is_some());
+    let has_standbys = volumes.values().any(|volume| meta::label(volume, keelson_volumes::standby::NODE).is_some());
     let known: List =
         if has_standbys { remote.get("/api/v1/nodes").await.unwrap_or_default() } else { List::default() };
     let find_node = |name: &str| known.items.iter().find(|node| meta::name(node) == name).cloned();
@@ -243,7 +243,7 @@ fn retired_table(retired: Vec<RetiredOn>) -> Vec<String> {
         .collect()
 }
 
-pub async fn volumes(common: &remote::Options) -> Result<()> {
+pub async fn volumes(common: &keelson_remote::Options) -> Result<()> {
     let (remote, namespace) = (Remote::connect(common).await?, common.namespace.as_deref().unwrap_or_default());
     let (claims, retired) = futures::join!(claims(&remote, namespace), retired(&remote, namespace));
     let claims = claims?;

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::os::unix::fs::PermissionsExt;
 
-use keelson_cli::{Error, Result, say};
-use keelson_supervisor::cluster::{Cluster, Layout};
-use keelson_supervisor::files;
+use keelson_machine::cluster::{Cluster, Layout};
+use keelson_machine::files;
+use keelson_terminal::{Error, Result, say};
 
 use crate::file::Config;
 use crate::spelling;
@@ -53,7 +53,7 @@ pub fn drop_outdated_keys(layout: &Layout, before: &Cluster, now: &Cluster) -> R
 
 #[cfg(test)]
 mod tests {
-    use keelson_supervisor::cluster::Network;
+    use keelson_machine::cluster::Network;
 
     use super::*;
 

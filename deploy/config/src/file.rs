@@ -3,10 +3,11 @@
 use std::path::{Path, PathBuf};
 
 use clap::error::{ContextKind, ContextValue};
-use keelson_cli::{Error, Result, manifests};
-use keelson_supervisor::cluster::{Cluster, Layout};
-use keelson_supervisor::files;
-use keelson_supervisor::processes::arguments::text;
+use keelson_machine::cluster::{Cluster, Layout};
+use keelson_machine::files;
+use keelson_machine::processes::arguments::text;
+use keelson_remote::manifests;
+use keelson_terminal::{Error, Result};
 use serde_json::Value;
 
 use crate::{k3s, spelling};

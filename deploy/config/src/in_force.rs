@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use keelson_formats::family::Family;
-use keelson_supervisor::cluster::networking::DEFAULT_NODE_PORTS;
-use keelson_supervisor::cluster::{Cluster, Network, PerFamily};
+use keelson_machine::cluster::networking::DEFAULT_NODE_PORTS;
+use keelson_machine::cluster::{Cluster, Network, PerFamily};
 use sha2::{Digest, Sha256};
 
 use crate::file::COMPONENTS;

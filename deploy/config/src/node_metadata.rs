@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use keelson_cli::{in_time, say};
 use keelson_client::offline::KEEP_PODS_LABEL;
 use keelson_client::{Client, Patch, Resource};
+use keelson_machine::cluster::{Cluster, Settings};
+use keelson_machine::plan::gateway::runs_on;
 use keelson_objects::keys::GATEWAY_PORTS;
 use keelson_objects::names;
-use keelson_supervisor::cluster::{Cluster, Settings};
-use keelson_supervisor::plan::gateway::runs_on;
+use keelson_terminal::{in_time, say};
 use serde_json::{Map, Value, json};
 
 const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";

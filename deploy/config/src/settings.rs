@@ -6,11 +6,11 @@ use std::process::Command;
 
 use clap::Args;
 use clap::builder::BoolishValueParser;
-use keelson_cli::{Error, Result, say};
-use keelson_supervisor::cluster::{Cluster, Flags, LastGood, Layout, Settings, binary};
-use keelson_supervisor::plan::{self, Facts, gateway};
-use keelson_supervisor::processes::supervisor::STORED_SETTINGS;
-use keelson_supervisor::{files, machine};
+use keelson_machine::cluster::{Cluster, Flags, LastGood, Layout, Settings, binary};
+use keelson_machine::plan::{Facts, gateway};
+use keelson_machine::processes::supervisor::STORED_SETTINGS;
+use keelson_machine::{files, host, plan};
+use keelson_terminal::{Error, Result, say};
 use sha2::{Digest, Sha256};
 
 use crate::file::{COMPONENTS, Config, Entry};
@@ -122,7 +122,7 @@ impl ComponentFlags {
 
 /// Stores what the files say now, such that a start which fails does not return to the earlier settings.
 pub fn store_without_fallback(layout: &Layout, cluster: &mut Cluster) -> Result<()> {
-    ComponentFlags::default().give(cluster, layout, &machine::facts())?;
+    ComponentFlags::default().give(cluster, layout, &host::facts())?;
     cluster.last_good = None;
     cluster.save(layout)
 }
@@ -172,7 +172,7 @@ fn combined(configured: &Flags, given: &Flags) -> Flags {
 }
 
 fn help(cluster: &Cluster, component: &str) -> String {
-    machine::printed(&binary(&cluster.binaries, component), "--help")
+    host::printed(&binary(&cluster.binaries, component), "--help")
 }
 
 /// What stands after a flag.
@@ -347,7 +347,7 @@ fn with_origin(error: Error, config: &Config) -> Error {
 
 #[cfg(test)]
 mod tests {
-    use keelson_supervisor::cluster::Network;
+    use keelson_machine::cluster::Network;
 
     use super::*;
 

@@ -6,9 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Component, Path, PathBuf};
 
-use keelson_cli::{Error, Result, manifests};
-use keelson_supervisor::cluster::{Cluster, Layout};
-use keelson_supervisor::files;
+use keelson_machine::cluster::{Cluster, Layout};
+use keelson_machine::files;
+use keelson_remote::manifests;
+use keelson_terminal::{Error, Result};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 

@@ -4,10 +4,10 @@
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
-use keelson_cli::{Error, Result};
-use keelson_supervisor::cluster::{Cluster, Layout};
-use keelson_supervisor::files;
-use keelson_supervisor::fleet::Task;
+use keelson_machine::cluster::{Cluster, Layout};
+use keelson_machine::files;
+use keelson_membership::fleet::Task;
+use keelson_terminal::{Error, Result};
 
 use crate::machines::{self, CallError, Machine};
 use crate::plan::{Change, Reports, Rollout};

@@ -8,16 +8,17 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use k8s_openapi::api::core::v1::Node;
-use keelson_cli::{Error, Result, say};
 use keelson_config::file::Config;
 use keelson_config::spelling;
+use keelson_machine::cluster::{Cluster, Layout, Network, Part};
+use keelson_machine::host::{reachability, wireguard};
+use keelson_machine::processes::supervisor::STORED_SETTINGS;
+use keelson_machine::{api, files, kept};
+use keelson_membership::fleet::Task;
+use keelson_membership::keys::Encryption;
+use keelson_membership::{fleet, keys};
 use keelson_mesh::PORT;
-use keelson_supervisor::cluster::{Cluster, Layout, Network, Part};
-use keelson_supervisor::fleet::{self, Task};
-use keelson_supervisor::keys::{self, Encryption};
-use keelson_supervisor::machine::{reachability, wireguard};
-use keelson_supervisor::processes::supervisor::STORED_SETTINGS;
-use keelson_supervisor::{api, files, kept};
+use keelson_terminal::{Error, Result, say};
 
 use crate::installation;
 use crate::machines::{self, AT_ONCE, Machine, Role};

@@ -10,10 +10,10 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
-use keelson_cli::{Error, Result, in_time, retry};
-use keelson_supervisor::cluster::{Cluster, Layout, binary};
-use keelson_supervisor::kept;
-use keelson_supervisor::{files, fleet};
+use keelson_machine::cluster::{Cluster, Layout, binary};
+use keelson_machine::{files, kept};
+use keelson_membership::fleet;
+use keelson_terminal::{Error, Result, in_time, retry};
 use serde::{Deserialize, Serialize};
 use tokio::process::Command;
 
@@ -250,7 +250,7 @@ async fn repack(tree: &Path, package: &Path) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use keelson_supervisor::cluster::Network;
+    use keelson_machine::cluster::Network;
 
     use super::*;
 

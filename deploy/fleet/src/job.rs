@@ -2,11 +2,13 @@
 //!
 //! The job's file says how far it has come. After a power cut the supervisor starts the job again, and it repeats its last step.
 
-use keelson_cli::{Error, Result, say};
 use keelson_config::shared;
-use keelson_supervisor::cluster::{Cluster, Layout};
-use keelson_supervisor::fleet::{self, Task};
-use keelson_supervisor::{files, kept, machine, manifests};
+use keelson_machine::cluster::{Cluster, Layout};
+use keelson_machine::{files, host, kept};
+use keelson_membership::fleet;
+use keelson_membership::fleet::Task;
+use keelson_supervisor::manifests;
+use keelson_terminal::{Error, Result, say};
 use serde::{Deserialize, Serialize};
 use tokio::process::Command;
 
@@ -176,12 +178,12 @@ async fn perform(layout: &Layout, cluster: &Cluster, job: &Job, action: &Action)
 /// Runs the command that a person would type on this machine, and waits for the machine to be healthy.
 async fn restart(layout: &Layout, cluster: &Cluster, subcommand: &str, baseline: Option<&Baseline>) -> Result<()> {
     let installed = installation::path_of(cluster, "keelson");
-    let keelson = if installed.exists() { installed } else { machine::this_binary()? };
+    let keelson = if installed.exists() { installed } else { host::this_binary()? };
     let mut command = Command::new(&keelson);
     command.arg(subcommand).arg("--root").arg(layout.root()).arg("--binaries").arg(&cluster.binaries);
     let outcome = installation::run(command.env_remove("SUDO_USER")).await;
     if !kept::filters_strangers(&keelson) {
-        machine::firewall::admit_strangers(cluster);
+        host::firewall::admit_strangers(cluster);
     }
     outcome?;
     probation::pass(layout, cluster, baseline).await

@@ -8,13 +8,15 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use k8s_openapi::api::core::v1::Node;
-use keelson_cli::{Error, Result, in_time, retry};
 use keelson_client::nodes::ready_condition;
-use keelson_supervisor::cluster::{self, Cluster, Layout, Server};
-use keelson_supervisor::fleet::channel::{self, Peer};
-use keelson_supervisor::store::{Access, is_witness};
-use keelson_supervisor::{api, incarnation};
-use keelson_wire::etcdserverpb::Member;
+use keelson_grpc::etcdserverpb::Member;
+use keelson_machine::cluster::{Cluster, Layout, Server};
+use keelson_machine::store::{Access, is_witness};
+use keelson_machine::{api, cluster};
+use keelson_membership::fleet::channel;
+use keelson_membership::fleet::channel::Peer;
+use keelson_membership::incarnation;
+use keelson_terminal::{Error, Result, in_time, retry};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 

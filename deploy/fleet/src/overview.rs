@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::future::join_all;
-use keelson_cli::Result;
 use keelson_config::{Fingerprints, shared};
-use keelson_supervisor::cluster::{Cluster, Layout};
+use keelson_machine::cluster::{Cluster, Layout};
+use keelson_terminal::Result;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 

@@ -6,10 +6,11 @@ use std::io::{self, BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use keelson_cli::{Error, Result, output};
-use keelson_supervisor::cluster::{COMPONENTS, Layout};
-use keelson_supervisor::plan::gateway;
-use keelson_supervisor::{files, fleet};
+use keelson_machine::cluster::{COMPONENTS, Layout};
+use keelson_machine::files;
+use keelson_machine::plan::gateway;
+use keelson_membership::fleet;
+use keelson_terminal::{Error, Result, output};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 

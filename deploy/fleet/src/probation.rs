@@ -7,10 +7,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Node, Pod};
-use keelson_cli::{Error, Result, in_time, retry};
 use keelson_client::ListOptions;
-use keelson_supervisor::cluster::{Cluster, Layout};
-use keelson_supervisor::{api, files};
+use keelson_machine::cluster::{Cluster, Layout};
+use keelson_machine::{api, files};
+use keelson_terminal::{Error, Result, in_time, retry};
 use tokio::time::{Instant, sleep};
 
 use crate::baseline::{Baseline, Harm, Workload};

@@ -7,9 +7,9 @@ use std::net::IpAddr;
 use std::os::fd::AsFd;
 use std::time::Duration;
 
-use keelson_cli::{Error, Result, in_time};
 use keelson_config::Fingerprints;
 use keelson_config::shared::{Bundle, OptOut};
+use keelson_terminal::{Error, Result, in_time};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};

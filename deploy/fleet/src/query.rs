@@ -2,8 +2,8 @@
 //!
 //! The API server authorizes a query, and has its supervisor run `keelson fleet query`. No query can change a machine.
 
-use keelson_cli::Result;
-use keelson_supervisor::cluster::{Cluster, Layout};
+use keelson_machine::cluster::{Cluster, Layout};
+use keelson_terminal::Result;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 

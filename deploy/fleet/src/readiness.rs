@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Node;
-use keelson_cli::remote::{Options, Remote};
-use keelson_cli::{Error, Result, in_time};
 use keelson_client::nodes::is_ready;
-use keelson_supervisor::cluster::{Cluster, Layout, Part};
-use keelson_supervisor::processes::health;
-use keelson_supervisor::store::Access;
-use keelson_supervisor::{api, machine, plan};
+use keelson_machine::cluster::{Cluster, Layout, Part};
+use keelson_machine::processes::health;
+use keelson_machine::store::Access;
+use keelson_machine::{api, host, plan};
+use keelson_remote::{Options, Remote};
+use keelson_terminal::{Error, Result, in_time};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -17,7 +17,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 pub async fn check(layout: &Layout) -> Result<Vec<i32>> {
     let cluster = Cluster::demand(layout)?;
     let mut pids = Vec::new();
-    for process in plan::processes(&cluster, layout, &machine::facts()) {
+    for process in plan::processes(&cluster, layout, &host::facts()) {
         let record = health::probe(layout, &process).await;
         pids.push(record.map_err(|fault| Error::new(format!("{}: {fault}", process.name)))?.pid);
     }

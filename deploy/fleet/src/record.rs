@@ -5,11 +5,11 @@ use std::io::{Read, Write};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use keelson_cli::{Error, Result};
 use keelson_config::shared::{self, Bundle, OptOut, Settings};
-use keelson_supervisor::cluster::{Cluster, Layout};
-use keelson_supervisor::keys::sealing_secret;
-use keelson_supervisor::store::{SealedKey, key};
+use keelson_machine::cluster::{Cluster, Layout};
+use keelson_machine::store::{SealedKey, key};
+use keelson_membership::keys::sealing_secret;
+use keelson_terminal::{Error, Result};
 use serde::{Deserialize, Serialize};
 
 use crate::machines::{Machine, Role};

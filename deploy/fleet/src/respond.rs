@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 use std::process::Stdio;
 use std::time::Duration;
 
-use keelson_cli::{Error, Result, in_time};
-use keelson_config::{shared, shared::OptOut};
+use keelson_config::shared;
+use keelson_config::shared::OptOut;
+use keelson_machine::cluster::{Cluster, Layout};
+use keelson_machine::processes::{start_time, unit};
+use keelson_machine::{files, kept};
+use keelson_membership::fleet;
 use keelson_process::version;
-use keelson_supervisor::cluster::{Cluster, Layout};
-use keelson_supervisor::kept;
-use keelson_supervisor::processes::{start_time, unit};
-use keelson_supervisor::{files, fleet};
+use keelson_terminal::{Error, Result, in_time};
 
 use crate::package::{self, Package};
 use crate::protocol::{Action, Connection, Inspection, LARGE, Order, Printed, Report, Request, Transfer};

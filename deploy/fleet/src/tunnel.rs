@@ -1,7 +1,7 @@
 //! The state of a machine's WireGuard tunnel, as its report carries it.
 
+use keelson_machine::cluster::{Cluster, Layout};
 use keelson_mesh::{Report, Via};
-use keelson_supervisor::cluster::{Cluster, Layout};
 use serde::{Deserialize, Serialize};
 
 /// A machine's paths to the other nodes, counted so that the report does not grow with the cluster.

@@ -7,13 +7,13 @@ use std::time::Duration;
 use clap::Subcommand;
 use k8s_openapi::api::core::v1::Node;
 use keelson_cli::images::{self as pushed, Api};
-use keelson_cli::remote::{Options, Remote};
-use keelson_cli::{Error, Result, in_time, output, say};
-use keelson_objects::storage::damage;
-use keelson_supervisor::cluster::{Cluster, Layout};
+use keelson_machine::cluster::{Cluster, Layout};
+use keelson_machine::{host, plan, processes};
+use keelson_remote::{Options, Remote};
 use keelson_supervisor::runtime::images::{load_durably, note_loaded, remove, whole_name};
 use keelson_supervisor::runtime::{self, loaded_images};
-use keelson_supervisor::{machine, plan, processes};
+use keelson_terminal::{Error, Result, in_time, output, say};
+use keelson_volumes::storage::damage;
 
 /// A loaded image can be removed without an API server, so the command does not wait long for one.
 const API_TIMEOUT: Duration = Duration::from_secs(10);
@@ -38,7 +38,7 @@ pub async fn act(layout: Option<Layout>, given: &Options, remote: &Options, acti
         || given.kubeconfig.is_some();
     match (action, &layout.filter(|_| !is_remote)) {
         (Action::Pushed(pushed::Action::Remove { name }), Some(layout))
-            if machine::need_root().is_ok() && layout.cluster_file().exists() =>
+            if host::need_root().is_ok() && layout.cluster_file().exists() =>
         {
             if remove_pushed(remote, name).await {
                 Ok(())
@@ -55,7 +55,7 @@ pub async fn act(layout: Option<Layout>, given: &Options, remote: &Options, acti
 }
 
 fn own_cluster(layout: &Layout) -> Result<Cluster> {
-    machine::need_root()?;
+    host::need_root()?;
     let cluster = Cluster::demand(layout)?;
     cluster.refuse_witness("it runs no pods; type the command on a node")?;
     Ok(cluster)
@@ -111,7 +111,7 @@ async fn reset(layout: &Layout) -> Result<()> {
             let _ = note_loaded(layout, &node);
         }
         runtime::request(layout, &node, "`keelson images reset` asked for it")?;
-        let processes = plan::processes(&cluster, layout, &machine::facts());
+        let processes = plan::processes(&cluster, layout, &host::facts());
         for process in processes.iter().filter(|process| process.is("containerd") && process.owner() == node) {
             processes::end_process(layout, process).await;
         }

@@ -8,9 +8,9 @@ mod config;
 mod doctor;
 mod down;
 mod fleet;
-mod host;
 mod images;
 mod import;
+mod installation;
 mod join;
 mod keys;
 mod node;
@@ -26,20 +26,23 @@ mod wireguard;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use clap::{Args, CommandFactory, Parser, Subcommand};
-use keelson_cli::command::{self, Nested, With};
-use keelson_cli::explain::{network, plan, why};
-use keelson_cli::{Error, Format, Result, help, history, output, trace, ui, volumes};
-use keelson_fleet::protocol::Inspection;
-use keelson_process::version;
-use keelson_supervisor::cluster::{Cluster, Layout, Mark};
-use keelson_supervisor::{daemon, duplicate, machine};
-
 use certs::kubeconfig;
+use clap::{Args, CommandFactory, Parser, Subcommand};
 use fleet::commands::{ConfigAction, UpgradeOptions};
 use fleet::query::{Elsewhere, Selection};
-use host::logs;
+use installation::logs;
 use join::token;
+use keelson_cli::command::{self, Nested, With};
+use keelson_cli::explain::{network, plan, why};
+use keelson_cli::{help, history, trace, ui, volumes};
+use keelson_fleet::protocol::Inspection;
+use keelson_machine::cluster::{Cluster, Layout, Mark};
+use keelson_machine::host;
+use keelson_membership::duplicate;
+use keelson_process::version;
+use keelson_supervisor::daemon;
+use keelson_terminal::output::Format;
+use keelson_terminal::{Error, Result, output};
 use remote::Target;
 use up::restart;
 
@@ -184,7 +187,7 @@ enum Action {
         #[command(flatten)]
         location: Root,
         #[command(flatten)]
-        endpoints: keelson_supervisor::store::Endpoints,
+        endpoints: keelson_machine::store::Endpoints,
         #[command(subcommand)]
         action: store::Action,
     },
@@ -260,7 +263,7 @@ async fn act(action: Action) -> Result<()> {
         Action::Doctor { location, elsewhere } if elsewhere.selection.is_given() => {
             elsewhere.show(layout(location)?, Inspection::Doctor).await
         }
-        Action::Doctor { location, .. } => doctor::doctor(&layout(location)?, &machine::binaries(None)?).await,
+        Action::Doctor { location, .. } => doctor::doctor(&layout(location)?, &host::binaries(None)?).await,
         Action::Check(it) => check::check(&layout(it.cluster)?, &it.options).await,
         Action::Why(it) => remote::why(&it.cluster, &it.options).await,
         Action::Plan(it) => plan::plan(&it.cluster.remote(), it.options.action).await,
@@ -293,7 +296,7 @@ async fn act(action: Action) -> Result<()> {
             let _hangups = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::hangup());
             let up = Box::pin(up::up(&layout, up::Options::of_binaries(None)));
             let report = async |lost: &[&str]| {
-                volume::accept::report_after_restore(&keelson_supervisor::api::client(&layout)?, lost).await
+                volume::accept::report_after_restore(&keelson_machine::api::client(&layout)?, lost).await
             };
             keelson_backup::restore::restore(&layout, &options, up, report).await
         }

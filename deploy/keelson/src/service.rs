@@ -2,12 +2,12 @@
 
 use std::path::PathBuf;
 
-use keelson_cli::{Result, output};
-use keelson_supervisor::cluster::{Cluster, Layout};
-use keelson_supervisor::kept;
-use keelson_supervisor::processes::Record;
-use keelson_supervisor::processes::unit::{self, Job};
-use keelson_supervisor::{daemon, files, machine, plan};
+use keelson_machine::cluster::{Cluster, Layout};
+use keelson_machine::processes::unit::Job;
+use keelson_machine::processes::{Record, unit};
+use keelson_machine::{files, host, kept, plan};
+use keelson_supervisor::daemon;
+use keelson_terminal::{Result, output};
 
 use crate::down;
 use crate::up::restart;
@@ -37,7 +37,7 @@ pub async fn boot(layout: &Layout) -> Result<()> {
 
 fn running(layout: &Layout) -> Vec<(String, Record)> {
     let Ok(Some(cluster)) = Cluster::load(layout) else { return Vec::new() };
-    let processes = plan::processes(&cluster, layout, &machine::facts()).into_iter();
+    let processes = plan::processes(&cluster, layout, &host::facts()).into_iter();
     processes.filter_map(|process| Record::of_running(layout, &process.name).map(|it| (process.name, it))).collect()
 }
 

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Node;
-use keelson_cli::{Error, Progress, Result, in_time, retry, say};
 use keelson_client::nodes::is_ready;
 use keelson_client::{Client, Patch, annotation};
+use keelson_machine::api;
+use keelson_machine::cluster::{Cluster, Layout};
+use keelson_machine::processes::supervisor;
 use keelson_mesh::{ANNOTATION, PORT, PeerReport, RELAY_PORT, Report, Via, is_overlay_address};
-use keelson_supervisor::api;
-use keelson_supervisor::cluster::{Cluster, Layout};
 use keelson_supervisor::daemon::encryption;
-use keelson_supervisor::processes::supervisor;
+use keelson_terminal::{Error, Progress, Result, in_time, retry, say};
 use serde_json::json;
 
 const TIMEOUT: Duration = Duration::from_secs(10);

@@ -5,8 +5,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use keelson_client::Client;
+use keelson_grpc::observation::{Observations, ObserveRequest, SOCKET};
 use keelson_process::{Process, local_socket, supervised};
-use keelson_wire::observation::{Observations, ObserveRequest, SOCKET};
 use prost::Message as _;
 
 use crate::serve::Server;

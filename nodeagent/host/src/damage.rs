@@ -8,8 +8,8 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::NodeCondition;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use keelson_files::damage::{Failure, examine};
-use keelson_objects::storage::damage::{IMAGES_DAMAGED, PODS_STALLED, RUNTIME_RESET_FILE, VOLUMES_LOST};
 use keelson_questions::findings::{Finding, Shortage};
+use keelson_volumes::storage::damage::{IMAGES_DAMAGED, PODS_STALLED, RUNTIME_RESET_FILE, VOLUMES_LOST};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 

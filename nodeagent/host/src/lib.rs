@@ -5,7 +5,7 @@
 pub mod damage;
 pub mod fairness;
 pub mod helpers;
-#[path = "../../proxy/src/listeners.rs"]
+#[path = "../../nodeproxy/src/listeners.rs"]
 pub mod listeners;
 pub mod log_files;
 pub mod machine;

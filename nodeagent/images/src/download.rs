@@ -68,7 +68,7 @@ impl Download<'_> {
 
     /// Fails unless the registry sends bytes that have the blob's digest.
     async fn compare(&self, blob: &Descriptor) -> Result<(), Failure> {
-        let (mut pieces, mut hasher) = (self.open(blob).await?, keelson_images::Hasher::default());
+        let (mut pieces, mut hasher) = (self.open(blob).await?, keelson_pushed_images::Hasher::default());
         while let Some(piece) = pieces.try_next().await.map_err(|error| unreadable(blob, &error))? {
             hasher.update(&piece);
         }

@@ -57,7 +57,7 @@ impl Images {
 
     /// Pulls and unpacks a pushed image, under its [local name](pushed::local_name).
     #[keelson_process::boxed]
-    pub async fn pull_pushed(&self, peers: &Arc<Peers>, image: &keelson_images::Image) -> Result<Image, Error> {
+    pub async fn pull_pushed(&self, peers: &Arc<Peers>, image: &keelson_pushed_images::Image) -> Result<Image, Error> {
         let name = pushed::local_name(&image.content);
         let (reference, _turn) = (reference::parse(&name)?, self.turns.acquire(&name).await);
         if let Some((present, _)) = self.find(&name).await? {

@@ -7,8 +7,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use futures::TryStreamExt as _;
-use keelson_images::catalog::Content;
-use keelson_images::{Blob, Digest, Scope, Walk};
+use keelson_pushed_images::catalog::Content;
+use keelson_pushed_images::{Blob, Digest, Scope, Walk};
 use nodeagent_containerd::content::{self, Labels, PRIVATE};
 use nodeagent_containerd::{Containerd, Lease};
 use parking_lot::Mutex;
@@ -39,7 +39,7 @@ pub struct Holders<'a> {
 
 impl<'a> Holders<'a> {
     /// Fetches the image's indexes and manifests.
-    pub async fn open(peers: &'a Arc<Peers>, image: &'a keelson_images::Image) -> Result<Holders<'a>, String> {
+    pub async fn open(peers: &'a Arc<Peers>, image: &'a keelson_pushed_images::Image) -> Result<Holders<'a>, String> {
         let (scope, nodes) = (&image.content.scope, Mutex::new(peers.in_order(image.holders.clone())));
         let mut holders = Holders { peers, scope, nodes, documents: HashMap::new(), blobs: Vec::new() };
         let mut walk = Walk::new(&image.content.top)?;

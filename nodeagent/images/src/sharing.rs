@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use keelson_images::protocol::Route;
+use keelson_pushed_images::protocol::Route;
 use nodeagent_containerd::content::Blob;
 use nodeagent_containerd::{Containerd, Error, Lease};
 use tokio::sync::Mutex;

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::{Pod, Service, ServicePort};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use keelson_claims::{Rank, Record, decide, service};
+use keelson_host_claims::{Rank, Record, decide, service};
 use nodeagent_host::listeners::Listeners;
 use nodeagent_runtime::{PortMapping, Protocol};
 
@@ -84,7 +84,7 @@ mod tests {
         };
         let mut edited = service("other", 2020, 83);
         let record = json!({ "latest": "2026-01-01T00:00:00Z" }).to_string();
-        edited.metadata.annotations = Some([(keelson_claims::record::ANNOTATION.to_owned(), record)].into());
+        edited.metadata.annotations = Some([(keelson_host_claims::record::ANNOTATION.to_owned(), record)].into());
         let services = [service("other", 2020, 80), service("other", 2030, 81), service("own", 2020, 82), edited];
         let pod: Pod = serde_json::from_value(json!({ "metadata": metadata("own", 2025) })).expect("a pod");
         let owners = Owners {

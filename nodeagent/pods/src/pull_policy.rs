@@ -107,7 +107,7 @@ struct Pushed<'a> {
 }
 
 impl Pushed<'_> {
-    fn last_known(&self) -> Option<keelson_images::Image> {
+    fn last_known(&self) -> Option<keelson_pushed_images::Image> {
         self.holder.names.last_known(self.namespace, self.name)
     }
 

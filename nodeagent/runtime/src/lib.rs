@@ -61,8 +61,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-pub use counts::disk_path;
-pub use counts::{Count, Counts};
+pub use counts::{Count, Counts, disk_path};
 pub use exec::Resizer;
 pub use extras::{Extras, HugePageLimit};
 use ipnet::IpNet;
@@ -257,7 +256,7 @@ impl Runtime {
     pub async fn pull_pushed(
         &self,
         peers: &Arc<nodeagent_images::blobs::Peers>,
-        image: &keelson_images::Image,
+        image: &keelson_pushed_images::Image,
     ) -> Result<Image, Error> {
         self.inner.images.pull_pushed(peers, image).await
     }

@@ -6,13 +6,12 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Node;
 use keelson_client::informer::Informer;
+use keelson_client::nodes::pod_subnets;
 use keelson_nftables::fields::meta;
 use keelson_nftables::{Batch, Chain, Hook, IpVersion, Reject, Rule, Set, Table, Verdict, priority};
 use keelson_objects::fencing::Fence;
 use nodeagent_host::network::address_table;
 use nodeagent_host::untrusted::blocking;
-
-use crate::node::routes::subnets;
 
 const TABLE: &str = "keelson-fenced";
 /// How often the table is installed again while there are fenced pods, since a firewall's reload may remove it.
@@ -44,7 +43,7 @@ pub async fn run(nodes: &Informer<Node>) {
 /// in its own pod CIDR count.
 fn fenced_addresses(node: &Node) -> Vec<IpAddr> {
     let Some(fence) = Fence::of(&node.metadata.annotations) else { return Vec::new() };
-    let subnets = subnets(node);
+    let subnets = pod_subnets(node);
     fence.pods.into_values().flatten().filter(|address| subnets.iter().any(|it| it.contains(address))).collect()
 }
 

@@ -111,7 +111,7 @@ impl Description {
         if !annotations.contains_key(PROVIDED_IPS) && keelson_client::cloud::has_provider(&known) {
             patch["metadata"]["annotations"][PROVIDED_IPS] = Value::Null;
         }
-        let sharing = keelson_volume::sharing::CAPABLE;
+        let sharing = keelson_volumes::sharing::CAPABLE;
         if !labels.contains_key(sharing) && keelson_client::local_volumes::can_share(&known) {
             patch["metadata"]["labels"][sharing] = Value::Null;
         }

@@ -161,7 +161,7 @@ impl Follower {
             self.changed.notify_one();
         }
         self.origin = Origin::new(own.as_deref(), &facts.ips, &self.uplinks);
-        let mut subnets = own.map(|node| routes::subnets(&node)).unwrap_or_default();
+        let mut subnets = own.map(|node| keelson_client::nodes::pod_subnets(&node)).unwrap_or_default();
         self.first_subnet = subnets.first().copied();
         subnets.retain(|subnet| self.is_in_use(subnet));
         self.context.runtime.set_pod_cidrs(&subnets);

@@ -3,8 +3,6 @@
 use keelson_process::BoxError;
 use nodeagent_runtime as runtime;
 
-use crate::server;
-
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("{0}")]
@@ -16,7 +14,7 @@ pub enum Error {
     #[error("the container runtime cannot be used: {0}")]
     Runtime(#[from] runtime::Error),
     #[error("cannot start the agent's listener: {0}")]
-    Server(#[from] server::Error),
+    Server(#[from] nodeagent_server::Error),
     #[error("{part} failed: {source}")]
     Part { part: &'static str, source: BoxError },
 }

@@ -20,22 +20,23 @@ use nodeagent_pods::context::Context;
 use nodeagent_pods::dispatcher::{self, Directory};
 use nodeagent_pods::message::Message;
 use nodeagent_pods::pushed::{Holder, Names};
+use nodeagent_server::cri;
+use nodeagent_server::usage::Meter;
 use nodeagent_tunnel::strangers::{self, Guard};
+use nodeagent_volume_manager::moves::{Mover, Uplink};
+use nodeagent_volume_manager::{moves, overuse, sharing, sized};
 use tokio::sync::{Notify, watch as state};
 
 use super::error::Error;
 use super::settings::{self, Budget};
 use crate::eviction::{Enforcer, Evictor, Soft};
+use crate::fencing;
 use crate::images::collector::{self, Collector};
 use crate::node::heartbeat::Heartbeat;
 use crate::node::object::Description;
 use crate::node::{forwarding, watch};
 use crate::options::Options;
 use crate::shutdown::Warden;
-use crate::usage::Meter;
-use crate::volumes::moves::{self, Mover, Uplink};
-use crate::volumes::{self, overuse, sharing, sized};
-use crate::{cri, fencing, server};
 
 /// The state that the agent's loops share.
 pub struct Loops {
@@ -68,7 +69,7 @@ impl Loops {
         let pushed =
             Holder::new(Names::start(&context.client, &context.node.root_dir, &context.process.shutdown), peers);
         context.pushed = Some(pushed.clone());
-        let volumes = volumes::directories::watch(&context);
+        let volumes = nodeagent_volume_manager::directories::watch(&context);
         if options.offline_cache_dir.is_some() {
             let runtime_classes =
                 Informer::start(&context.client, InformerOptions::default(), &context.process.shutdown);
@@ -100,7 +101,8 @@ impl Loops {
         let address = SocketAddr::new(options.address, options.port);
         let meter = Arc::new(Meter::default());
         let traces = options.telemetry.trace_dir.clone();
-        let listener = server::open(context.clone(), directory.clone(), meter.clone(), address, &tls, traces).await?;
+        let listener =
+            nodeagent_server::open(context.clone(), directory.clone(), meter.clone(), address, &tls, traces).await?;
         let pods = directory.clone();
         let devices = context.devices.start(&context.process, Arc::new(move || pods.all()), context.cpus.clone());
         devices.map_err(|error| Error::Part { part: "the sockets for device plugins", source: error.into() })?;
@@ -195,18 +197,27 @@ impl Loops {
         });
         let upkeep = async {
             tokio::join!(
-                crate::volumes::standby::run(mover.clone()),
+                nodeagent_volume_manager::standby::run(mover.clone()),
                 moves::run(mover),
                 sized::run(sized),
                 supervised!("nfs-servers", sharing::serve(context, volumes, &self.nodes)),
                 supervised!("nfs-mounts", sharing::watch_mounts(context, &self.directory)),
-                supervised!("retired-copies", crate::volumes::retired::run(context, volumes, &self.budget.thresholds)),
-                supervised!("volume-holds", volumes::holds::run(context, &self.directory, volumes)),
+                supervised!(
+                    "retired-copies",
+                    nodeagent_volume_manager::retired::run(context, volumes, &self.budget.thresholds)
+                ),
+                supervised!("volume-holds", nodeagent_volume_manager::holds::run(context, &self.directory, volumes)),
                 supervised!("volume-use", overuse::run(context, volumes))
             )
         };
-        let removal =
-            || volumes::directories::run(volumes.clone(), context.clone(), directories.clone(), self.budget.thresholds);
+        let removal = || {
+            nodeagent_volume_manager::directories::run(
+                volumes.clone(),
+                context.clone(),
+                directories.clone(),
+                self.budget.thresholds,
+            )
+        };
         tokio::try_join!(
             named("the registration of CSI drivers", supervised!("csi-registration", drivers())),
             named("the removal of volumes", supervised!("volume-removal", removal())),

@@ -29,13 +29,13 @@ use nodeagent_resources::volumes::directories::Directories;
 use nodeagent_resources::volumes::provision::Provision;
 use nodeagent_resources::volumes::tokens::Tokens;
 use nodeagent_runtime::Runtime;
+use nodeagent_volume_manager::moves::Uplink;
+use nodeagent_volume_manager::standby::last_update;
 use settings::{Budget, runtime_options};
 use tokio::sync::{Semaphore, watch};
 
 use crate::node::cni_config;
 use crate::options::Options;
-use crate::volumes::moves::Uplink;
-use crate::volumes::standby::last_update;
 
 /// This many sandboxes and containers are created at once, which keeps containerd busy without overloading it.
 const PARALLEL_STARTS: usize = 10;
@@ -46,7 +46,7 @@ const RUNTIME_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs the agent until the shutdown. With `--end-pods` or `--update-standbys`, it does only that and returns.
 pub(crate) async fn run(mut options: Options, process: Process) -> Result<(), Error> {
-    let abandoned = crate::volumes::backups::Abandoned::resume_pods(&options.runtime_dir);
+    let abandoned = nodeagent_volume_manager::backups::Abandoned::resume_pods(&options.runtime_dir);
     let registered = process.health.check("node-registered");
     if options.healthz_port != 0 {
         let address = SocketAddr::new(options.healthz_bind_address, options.healthz_port);

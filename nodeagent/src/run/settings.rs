@@ -5,8 +5,8 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use keelson_objects::storage::directories::{CONFIRMS, FOLDER};
-use keelson_volume::moves::CAPABLE;
+use keelson_volumes::moves::CAPABLE;
+use keelson_volumes::storage::directories::{CONFIRMS, FOLDER};
 use nodeagent_host::machine::kernel;
 use nodeagent_host::machine::readings::Machine;
 use nodeagent_host::machine::thresholds::Thresholds;
@@ -135,7 +135,7 @@ pub fn describe_node(
     let mut labels = object::parse_labels(&options.node_labels).map_err(Error::Options)?;
     // Another network's plugin would give no address to a server, which is not a pod.
     if kernel::has_nfs() && !has_foreign_configuration(&options.cni_conf_dir).unwrap_or(false) {
-        labels.entry(keelson_volume::sharing::CAPABLE.to_owned()).or_insert_with(|| "true".to_owned());
+        labels.entry(keelson_volumes::sharing::CAPABLE.to_owned()).or_insert_with(|| "true".to_owned());
     }
     Ok(Description {
         name: facts.name.clone(),
@@ -145,10 +145,10 @@ pub fn describe_node(
         annotations: [
             (FOLDER.to_owned(), directories.folder().display().to_string()),
             (CAPABLE.to_owned(), "true".to_owned()),
-            (keelson_images::protocol::CAPABLE.to_owned(), "true".to_owned()),
-            (keelson_volume::standby::CAPABLE.to_owned(), "true".to_owned()),
+            (keelson_pushed_images::protocol::CAPABLE.to_owned(), "true".to_owned()),
+            (keelson_volumes::standby::CAPABLE.to_owned(), "true".to_owned()),
             (keelson_fencing::CAPABLE.to_owned(), fencing_capability(options)?.to_owned()),
-            (keelson_copier::COPIES_PATHS.to_owned(), "true".to_owned()),
+            (keelson_volumes::copier::COPIES_PATHS.to_owned(), "true".to_owned()),
             (CONFIRMS.to_owned(), "true".to_owned()),
             (keelson_questions::findings::AGENT_SETTINGS.to_owned(), super::published::settings(options)),
             (ATTACHED_BY_CONTROLLER.to_owned(), "true".to_owned()),

@@ -125,7 +125,7 @@ impl<'a> Membership<'a> {
     /// listed the ServiceCIDRs.
     fn read_ranges(&mut self) -> bool {
         let mut ranges =
-            Vec::from_iter(self.ranges.store().values().flat_map(|range| keelson_claims::ranges::in_use(range)));
+            Vec::from_iter(self.ranges.store().values().flat_map(|range| keelson_host_claims::ranges::in_use(range)));
         ranges.sort();
         self.ranges.has_synced() && std::mem::replace(&mut self.view.services, ranges) != self.view.services
     }

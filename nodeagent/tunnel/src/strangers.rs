@@ -66,7 +66,9 @@ impl Guard<'_> {
                 peers = self.peers(nodes);
             }
             let mut content = peers.clone();
-            content.services.extend(ranges.store().values().flat_map(|range| keelson_claims::ranges::in_use(range)));
+            content
+                .services
+                .extend(ranges.store().values().flat_map(|range| keelson_host_claims::ranges::in_use(range)));
             if has_foreign_plugin() {
                 content.subnets = self.pods.iter().copied().collect();
             }

@@ -4,7 +4,7 @@ use std::io;
 use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
 
-use keelson_copier::frame;
+use keelson_volumes::copier::frame;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 

@@ -6,7 +6,7 @@ use std::os::unix::net::UnixStream;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use keelson_copier::{ARGUMENT, Job, Message, frame};
+use keelson_volumes::copier::{ARGUMENT, Job, Message, frame};
 use serde_json::{Value, json};
 
 use crate::agent::{Request, ask};

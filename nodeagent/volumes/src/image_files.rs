@@ -5,7 +5,7 @@ use std::io;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
-use keelson_objects::storage::sized::Mode;
+use keelson_volumes::storage::sized::Mode;
 use nix::fcntl::{AT_FDCWD, AtFlags};
 
 use crate::untrusted::if_found;

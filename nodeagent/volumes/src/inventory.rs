@@ -5,18 +5,17 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
 
-use keelson_copier::SNAPSHOTS;
-use keelson_volume::outdated::{Held, Provenance, Role};
-use keelson_volume::retired::{Fate, Kind, Retired};
+use keelson_volumes::copier::SNAPSHOTS;
+use keelson_volumes::outdated::{Held, Provenance, Role};
+use keelson_volumes::retired::{Fate, Kind, Retired};
 
-use crate::image_files;
 use crate::moves::{Departure, Transit};
-use crate::record;
 use crate::retired::{Area, Entry, new_copy, owner};
 use crate::sized::periods::provenance_of;
 use crate::sized::{Images, Slot};
 use crate::standby::{Copies, read_record};
 use crate::untrusted::if_found;
+use crate::{image_files, record};
 
 /// The provisioner's names begin so. A directory of another name counts only if it has a record, so `lost+found` does not.
 const VOLUME_PREFIX: &str = "pvc-";

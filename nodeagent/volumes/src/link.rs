@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{OnceLock, mpsc};
 use std::time::Duration;
 
-use keelson_copier::{Message, Request, Response, frame};
+use keelson_volumes::copier::{Message, Request, Response, frame};
 use parking_lot::Mutex;
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);

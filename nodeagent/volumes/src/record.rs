@@ -7,7 +7,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-use keelson_volume::lineage::Lineage;
+use keelson_volumes::lineage::Lineage;
 use nix::sys::stat::{major, minor};
 use serde::Serialize;
 use serde::de::DeserializeOwned;

@@ -9,11 +9,11 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
-use keelson_copier::{
+use keelson_volumes::copier::{
     Consistency, Copied, File, Job, Key, Kind, Message, Request, RestoreOptions, Restored, Source, Survey, frame,
 };
-use keelson_objects::storage::sized::{Mode, Shape};
-use keelson_volume::lineage::Lineage;
+use keelson_volumes::lineage::Lineage;
+use keelson_volumes::storage::sized::{Mode, Shape};
 use serde_json::{Value, json};
 
 use crate::sized::tests::{BLOCK, Node};

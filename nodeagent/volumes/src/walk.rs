@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use jiff::Timestamp;
-use keelson_copier::TOP;
+use keelson_volumes::copier::TOP;
 
 use crate::entry::Entry;
 use crate::untrusted::{Handle, MAX_DEPTH, TooDeep, if_found, next_name};

@@ -3,7 +3,7 @@
 use std::marker::PhantomData;
 
 use bytes::Bytes;
-use keelson_wire::api::{self as wire, Verb};
+use keelson_grpc::api::{self as wire, Verb};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 

@@ -4,8 +4,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use keelson_grpc::api::{self as wire, LeaderGuard, Verb};
 use keelson_process::Shutdown;
-use keelson_wire::api::{self as wire, LeaderGuard, Verb};
 use serde_json::Value;
 
 use crate::error::status_error;

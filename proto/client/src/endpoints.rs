@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::discovery::v1::EndpointSlice;
+use keelson_grpc::endpoints::endpoints_client::EndpointsClient;
+use keelson_grpc::endpoints::{RemovalRequest, Revision};
 use keelson_process::Backoff;
-use keelson_wire::endpoints::endpoints_client::EndpointsClient;
-use keelson_wire::endpoints::{RemovalRequest, Revision};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use keelson_wire::api::{CallRequest, Target, Verb};
+use keelson_grpc::api::{CallRequest, Target, Verb};
 
 use crate::Error;
 use crate::kubeconfig::Reader;

@@ -34,15 +34,15 @@ fn with_zero_times(json: &[u8]) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use apiserver_schema::FieldValidation;
     use k8s_openapi::api::core::v1::Service;
-    use keelson_objects::schema::{self, FieldValidation};
     use serde_json::{Value, json};
 
     use super::*;
 
     fn through_server(mut service: Value) -> Value {
-        let definition = schema::builtin().definition("io.k8s.api.core.v1.Service").expect("a built-in type");
-        schema::decode(&mut service, definition, FieldValidation::Strict).expect("a valid Service");
+        let definition = apiserver_schema::builtin().definition("io.k8s.api.core.v1.Service").expect("a built-in type");
+        apiserver_schema::decode(&mut service, definition, FieldValidation::Strict).expect("a valid Service");
         service
     }
 

@@ -1,5 +1,5 @@
 //! How a component talks to the API server: typed calls, caches that follow watches, work queues, leader election and
-//! events. Everything goes through the gRPC listener of `keelson_wire::api`, under mutual TLS.
+//! events. Everything goes through the gRPC listener of `keelson_grpc::api`, under mutual TLS.
 //!
 //! Start with [`Client`]; `client.namespaced::<Pod>("default")` gives an [`Api`], [`informer::Informer`] a cache that
 //! stays current by one watch.
@@ -42,13 +42,11 @@ pub mod workqueue;
 pub use api::{Api, List};
 pub use client::Client;
 pub use error::Error;
+/// The Lease that makes the caller a leader; each write can be made to depend on it.
+pub use keelson_grpc::api::LeaderGuard;
 pub use key::ObjectKey;
 pub use kubeconfig::{Kubeconfig, KubeconfigError};
-pub use object::annotation;
-pub use object::{Cached, Object, PartialObject, Resource, is_later, key_of, reference, slim_metadata};
+pub use object::{Cached, Object, PartialObject, Resource, annotation, is_later, key_of, reference, slim_metadata};
 pub use options::{ClientOptions, DeleteOptions, ListOptions, Patch, Propagation, WatchOptions};
 pub use transport::connect_through;
 pub use watch::{WatchEvent, WatchStream};
-
-/// The Lease that makes the caller a leader; each write can be made to depend on it.
-pub use keelson_wire::api::LeaderGuard;

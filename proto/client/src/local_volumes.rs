@@ -4,11 +4,11 @@ use std::net::{IpAddr, SocketAddr};
 
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, VolumeNodeAffinity};
 use keelson_objects::fencing::Fence;
-use keelson_objects::storage::PROVISIONED_BY;
-use keelson_objects::storage::directories::{FOLDER, NODE};
-use keelson_objects::storage::sized::{self, Mode, Shape};
-use keelson_volume::failover::Health;
-use keelson_volume::{Volume, sharing};
+use keelson_volumes::failover::Health;
+use keelson_volumes::storage::directories::{FOLDER, NODE};
+use keelson_volumes::storage::sized::{Mode, Shape};
+use keelson_volumes::storage::{PROVISIONED_BY, sized};
+use keelson_volumes::{Volume, sharing};
 use serde_json::{Value, json};
 
 use crate::nodes::ready_condition;

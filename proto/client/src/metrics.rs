@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use keelson_grpc::api::Verb;
 use keelson_process::metrics::{Buckets, Counter, Counters, Gauge, Gauges, Histogram, Histograms};
-use keelson_wire::api::Verb;
 
 static REQUESTS: Counters =
     Counters::new("rest_client_requests_total", "Requests to the API server", &["code", "host", "method"]);

@@ -1,5 +1,6 @@
 //! Reads the conditions of a Node.
 
+use ipnet::IpNet;
 use k8s_openapi::api::core::v1::{Node, NodeCondition};
 
 /// Returns the node's condition of this type.
@@ -15,4 +16,14 @@ pub fn ready_condition(node: &Node) -> Option<&NodeCondition> {
 /// Returns true if the condition `Ready` is `True`. A node that has not reported yet is not ready.
 pub fn is_ready(node: &Node) -> bool {
     ready_condition(node).is_some_and(|condition| condition.status == "True")
+}
+
+/// Returns the subnets from which a node's pods get their addresses.
+pub fn pod_subnets(node: &Node) -> Vec<IpNet> {
+    let Some(spec) = &node.spec else { return Vec::new() };
+    let texts = match &spec.pod_cidrs {
+        Some(all) if !all.is_empty() => all.clone(),
+        _ => spec.pod_cidr.clone().into_iter().collect(),
+    };
+    texts.iter().filter_map(|text| text.parse::<IpNet>().ok()).map(|subnet| subnet.trunc()).collect()
 }

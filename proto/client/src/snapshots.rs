@@ -4,7 +4,7 @@ use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use k8s_openapi::{ClusterResourceScope, Metadata, NamespaceResourceScope, Resource};
-use keelson_objects::storage::snapshots::parse_handle;
+use keelson_volumes::storage::snapshots::parse_handle;
 use serde::{Deserialize, Serialize};
 
 use crate::declare::{is_default, kind, structs};

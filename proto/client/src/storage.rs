@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::{ObjectReference, PersistentVolume, PersistentVo
 use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::api::resource;
 use keelson_formats::quantity::Quantity;
-use keelson_objects::storage::{BETA_CLASS, BETA_DEFAULT_CLASS, BIND_COMPLETED, DEFAULT_CLASS};
+use keelson_volumes::storage::{BETA_CLASS, BETA_DEFAULT_CLASS, BIND_COMPLETED, DEFAULT_CLASS};
 
 use crate::object::annotation;
 use crate::{labels, placement};
@@ -182,7 +182,7 @@ pub fn ephemeral_claim(pod: &str, volume: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use keelson_objects::patch::merge_patch;
+    use keelson_objects::value::merge_patch;
     use serde_json::{Value, json};
 
     use super::*;

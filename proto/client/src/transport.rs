@@ -10,10 +10,11 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use keelson_formats::host::without_brackets;
+use keelson_grpc::api::api_client::ApiClient;
+use keelson_grpc::api::{CallRequest, CallResponse, Verb, WatchRequest, WatchResponse};
 use keelson_process::choice::Choice;
-use keelson_process::identity::{Bundle, TlsMaterial, incarnation::Component, server_verifier};
-use keelson_wire::api::api_client::ApiClient;
-use keelson_wire::api::{CallRequest, CallResponse, Verb, WatchRequest, WatchResponse};
+use keelson_process::identity::incarnation::Component;
+use keelson_process::identity::{Bundle, TlsMaterial, server_verifier};
 use parking_lot::Mutex;
 use tonic::metadata::MetadataValue;
 use tonic::transport::{Channel, ClientTlsConfig, Endpoint, Identity};

@@ -5,9 +5,9 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use keelson_grpc::api::watch_event::Type;
+use keelson_grpc::api::{self as wire, WatchResponse};
 use keelson_objects::status::StatusError;
-use keelson_wire::api::watch_event::Type;
-use keelson_wire::api::{self as wire, WatchResponse};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tonic::Streaming;

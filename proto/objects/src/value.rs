@@ -1,4 +1,4 @@
-//! What is asked of JSON values most often, without the hash that their maps take of every name.
+//! Operations on JSON values: merge patches, and lookups and comparisons that are faster than the library's because they hash no names.
 
 use serde_json::{Map, Value};
 
@@ -11,7 +11,7 @@ pub fn member<'a>(value: &'a Value, name: &str) -> Option<&'a Value> {
 }
 
 /// As `members.get(name)`.
-pub(crate) fn find<'a>(members: &'a Map<String, Value>, name: &str) -> Option<&'a Value> {
+pub fn find<'a>(members: &'a Map<String, Value>, name: &str) -> Option<&'a Value> {
     if members.len() > FEW {
         return members.get(name);
     }
@@ -35,6 +35,25 @@ pub fn equal(left: &Value, right: &Value) -> bool {
     }
 }
 
+/// Applies `patch` to `object`.
+pub fn merge_patch(object: &mut Value, patch: &Value) {
+    let Value::Object(patch) = patch else {
+        *object = patch.clone();
+        return;
+    };
+    if !object.is_object() {
+        *object = Value::Object(Map::new());
+    }
+    let fields = object.as_object_mut().expect("made an object above");
+    // In one pass: each removal by itself would move all members behind it.
+    if patch.values().any(Value::is_null) {
+        fields.retain(|key, _| !patch.get(key).is_some_and(Value::is_null));
+    }
+    for (key, value) in patch.iter().filter(|(_, value)| !value.is_null()) {
+        merge_patch(fields.entry(key.clone()).or_insert(Value::Null), value);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;
@@ -54,6 +73,23 @@ mod tests {
             for name in ["a", "b", "7", ""] {
                 assert_eq!(member(left, name), left.get(name));
             }
+        }
+    }
+
+    #[test]
+    fn the_rfcs_examples_hold() {
+        let table = [
+            (json!({"a": "b"}), json!({"a": "c"}), json!({"a": "c"})),
+            (json!({"a": "b"}), json!({"b": "c"}), json!({"a": "b", "b": "c"})),
+            (json!({"a": "b"}), json!({"a": null}), json!({})),
+            (json!({"a": ["b"]}), json!({"a": "c"}), json!({"a": "c"})),
+            (json!({"a": {"b": "c"}}), json!({"a": {"b": "d", "c": null}}), json!({"a": {"b": "d"}})),
+            (json!({"a": "foo"}), json!({"a": {"bb": {"ccc": null}}}), json!({"a": {"bb": {}}})),
+            (json!({"e": null}), json!({"a": 1}), json!({"e": null, "a": 1})),
+        ];
+        for (mut object, patch, expected) in table {
+            merge_patch(&mut object, &patch);
+            assert_eq!(object, expected);
         }
     }
 }

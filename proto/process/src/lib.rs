@@ -31,22 +31,20 @@ pub mod telemetry;
 pub mod terminal;
 mod token_bucket;
 
+pub use backoff::Backoff;
+pub use dial::dial;
 pub use eager::Eagerness;
 pub use file_stream::FileStream;
+pub use keelson_formats::{release, version};
+pub use keelson_macros::boxed;
 pub use polling::next_poll;
 pub use process::{Process, main};
 pub use shutdown::Shutdown;
 pub use socket_store::SocketStore;
+pub use stamps::Stamps;
 pub use task::{spawn, spawn_blocking, spawn_on, spawn_thread};
 pub use telemetry::Options as TelemetryOptions;
-pub use {
-    backoff::Backoff,
-    dial::dial,
-    keelson_boxed::boxed,
-    keelson_formats::{release, version},
-    stamps::Stamps,
-    token_bucket::TokenBucket,
-};
+pub use token_bucket::TokenBucket;
 
 /// The error of a component's `run`: printed once, with its causes, before the process ends non-zero.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync + 'static>;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use keelson_claims::annotations::{ADDRESSES, POOL};
+use keelson_host_claims::annotations::{ADDRESSES, POOL};
 use serde::Deserialize;
 
 use crate::ingress::IngressClass;

@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use keelson_claims::{Record, Since};
+use keelson_host_claims::{Record, Since};
 use serde::Deserialize;
 
 use crate::cached;

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use keelson_claims::{Record, Since, names};
 use keelson_client::ObjectKey;
+use keelson_host_claims::{Record, Since, names};
 use keelson_objects::selector::label::Selector;
 use serde::Deserialize;
 use serde_json::Value;

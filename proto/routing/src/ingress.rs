@@ -5,9 +5,9 @@ use std::sync::{Arc, LazyLock, OnceLock};
 
 use k8s_openapi::api::networking::v1 as api;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use keelson_claims::reservations::is_host;
-use keelson_claims::{INGRESS_ERROR, Record, Since, names};
 use keelson_client::ObjectKey;
+use keelson_host_claims::reservations::is_host;
+use keelson_host_claims::{INGRESS_ERROR, Record, Since, names};
 use serde::Deserialize;
 
 use crate::annotations::{self, Annotations};

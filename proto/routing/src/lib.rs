@@ -39,7 +39,7 @@ pub const CONTROLLER: &str = keelson_objects::keys::GATEWAY;
 pub const CLASS: &str = "keelson";
 pub const GATEWAY_GROUP: &str = "gateway.networking.k8s.io";
 /// `"true"` on an Ingress or a Gateway asks for certificates by ACME.
-pub const ACME: &str = keelson_claims::annotations::ACME;
+pub const ACME: &str = keelson_host_claims::annotations::ACME;
 /// On an Ingress or a Gateway: the other namespaces that may use its hosts, or `*`.
 pub const SHARE_HOSTS: &str = "keelson.dev/share-hosts-with";
 /// On a GatewayClass: each of its Gateways gets a Service of this type, and with it an address of its own. An IngressClass gets one

@@ -6,8 +6,8 @@ use std::time::Duration;
 use http::uri::PathAndQuery;
 use http::{HeaderName, HeaderValue, StatusCode};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use keelson_claims::{Record, Since, names};
 use keelson_client::ObjectKey;
+use keelson_host_claims::{Record, Since, names};
 use serde::Deserialize;
 use serde_json::Value;
 

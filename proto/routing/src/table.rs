@@ -5,8 +5,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use http::request::Parts;
-use keelson_claims::Since;
 use keelson_client::ObjectKey;
+use keelson_host_claims::Since;
 
 use crate::budget::{Budget, Exceeded};
 use crate::hosts::{ByPattern, Pattern};

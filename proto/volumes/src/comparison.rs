@@ -3,7 +3,6 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use keelson_objects::storage::sized::Shape;
 use serde_json::{Value, json};
 
 use crate::image::{Report, with_slack};
@@ -12,6 +11,7 @@ use crate::moves::{ARRIVAL, Arrival};
 use crate::outdated::{Held, Newer, Provenance, Remembered, Role, SURVEY, Survey};
 use crate::retired::Owner;
 use crate::standby::REPORT;
+use crate::storage::sized::Shape;
 use crate::table::Activity;
 use crate::volume::{Volume, next_generation};
 

@@ -1,10 +1,10 @@
-//! What the controllers ask of a volume's [image](keelson_objects::storage::sized), and what its agent reports.
+//! What the controllers ask of a volume's [image](crate::storage::sized), and what its agent reports.
 
-use keelson_objects::storage::sized::Shape;
 use serde::{Deserialize, Serialize};
 
 use crate::lineage::Lineage;
 use crate::reader::Reader;
+use crate::storage::sized::Shape;
 
 /// On a volume, until its agent has created it: its [`Source`].
 pub const SOURCE: &str = keelson_objects::keys::SOURCE;
@@ -21,7 +21,7 @@ pub const ANNOTATIONS: [&str; 4] = [SOURCE, GROW_TO, OPERATION, REPORT];
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Source {
-    /// The ID in a [snapshot's handle](keelson_objects::storage::snapshots::parse_handle).
+    /// The ID in a [snapshot's handle](crate::storage::snapshots::parse_handle).
     Snapshot(String),
     /// The name of a PersistentVolume.
     Volume(String),

@@ -7,7 +7,9 @@
 
 #![forbid(unsafe_code)]
 
+pub mod backups;
 pub mod comparison;
+pub mod copier;
 pub mod failover;
 mod health;
 pub mod image;
@@ -23,6 +25,7 @@ pub mod restored;
 pub mod retired;
 pub mod sharing;
 pub mod standby;
+pub mod storage;
 mod summary;
 mod table;
 #[cfg(test)]

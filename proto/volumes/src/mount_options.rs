@@ -1,7 +1,7 @@
 //! The `mountOptions` that a sized volume supports. They are flags of the mount, not of the file system, and so mean the same on
 //! every kernel to which the volume may move.
 
-use keelson_objects::storage::sized::Mode;
+use crate::storage::sized::Mode;
 
 /// Each option with its flag of mount(2), or with 0 if the option only states a default. The flags are the same on all
 /// architectures.

@@ -13,11 +13,11 @@
 //! `Left` again if the objects are restored from before the move.
 
 use keelson_objects::meta;
-use keelson_objects::storage::{PROVISIONED_BY, directories};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::reader::Reader;
+use crate::storage::{PROVISIONED_BY, directories};
 use crate::table::Phase;
 
 /// Asks for a move. Its value is a node's name, [`ANY_NODE`], [`FOR_DRAIN`] or [`TO_STANDBY`]. Removing it cancels the move.

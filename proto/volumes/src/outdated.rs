@@ -9,11 +9,11 @@
 
 use std::collections::BTreeSet;
 
-use keelson_objects::storage::sized::Shape;
 use serde::{Deserialize, Serialize};
 
 use crate::lineage::Lineage;
 use crate::retired::Owner;
+use crate::storage::sized::Shape;
 
 /// On a volume: its [`Remembered`]. Only the primary writes it.
 pub const REMEMBERED: &str = "keelson.dev/last-lineage";

@@ -4,13 +4,13 @@
 //! data than the volume's own. Each function returns annotations to set, in which null removes.
 
 use keelson_objects::meta;
-use keelson_objects::storage::sized::{OPERATION_FAILURE, ROLL_BACK_TO};
 use serde_json::{Map, Value, json};
 
 use crate::image::OPERATION;
 use crate::moves;
 use crate::outdated::{SURVEY, Survey};
 use crate::standby::{ABANDONED, Abandoned, FAILOVER, REPORT, Report, Stage};
+use crate::storage::sized::{OPERATION_FAILURE, ROLL_BACK_TO};
 use crate::table::Activity;
 use crate::volume::Volume;
 
@@ -63,7 +63,7 @@ mod tests {
         let annotations = annotations.as_object().into_iter().flatten().map(|(key, it)| (key, it.to_string()));
         let mut object = json!({"metadata": {"name": "v", "annotations": Value::from_iter(annotations)}});
         let patch = json!({"metadata": {"annotations": volume_annotations(&object)}});
-        keelson_objects::patch::merge_patch(&mut object, &patch);
+        keelson_objects::value::merge_patch(&mut object, &patch);
         Volume::of_value(&object)
     }
 

@@ -5,8 +5,9 @@
 use std::fmt;
 use std::time::Duration;
 
-use keelson_objects::storage::sized::Shape;
 use serde::{Deserialize, Serialize};
+
+use crate::storage::sized::Shape;
 
 /// How long a released copy stays, unless its disk runs short.
 pub const KEPT_FOR: Duration = Duration::from_secs(24 * 3600);
@@ -114,7 +115,7 @@ impl Retired {
 
 /// Decides what becomes of the data of a PersistentVolume that has been deleted. Returns `None` if it is erased at once.
 ///
-/// `has_period` says that the volume was [kept](keelson_objects::storage::kept) until its time was over or a person deleted it.
+/// `has_period` says that the volume was [kept](crate::storage::kept) until its time was over or a person deleted it.
 /// `claim` is the UID in its `claimRef`, and `owner` is what the disk remembers.
 pub fn fate_of_deleted(has_period: bool, claim: Option<&str>, owner: Option<&Owner>) -> Option<Fate> {
     // Restored objects can show a volume as released that another claim has used since.

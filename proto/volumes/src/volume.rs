@@ -1,8 +1,6 @@
 //! A PersistentVolume as one typed value: its copies, their health, and what is being done to it.
 
 use keelson_objects::meta;
-use keelson_objects::storage::backups::RESTORING;
-use keelson_objects::storage::directories;
 use serde::Deserialize as _;
 use serde_json::Value;
 
@@ -15,6 +13,8 @@ use crate::standby::{
     ABANDONED, Abandoned, FAILOVER, Failover, Freshness, GIVEN_UP, GivenUp, MAX_MEMBERS, PAIR, Pair, REPORT, Report,
     SUPERSEDED, Stage, Superseded, UNPLACED,
 };
+use crate::storage::backups::RESTORING;
+use crate::storage::directories;
 use crate::table::{Activity, Phase, State};
 
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -262,13 +262,13 @@ impl Hub {
 }
 
 fn weight(change: &Change) -> usize {
-    let kv = |kv: &Option<keelson_wire::mvccpb::KeyValue>| kv.as_ref().map_or(0, |kv| kv.key.len() + kv.value.len());
+    let kv = |kv: &Option<keelson_grpc::mvccpb::KeyValue>| kv.as_ref().map_or(0, |kv| kv.key.len() + kv.value.len());
     change.events.iter().map(|event| 256 + kv(&event.event.kv) + kv(&event.event.prev_kv)).sum()
 }
 
 #[cfg(test)]
 mod tests {
-    use keelson_wire::mvccpb::{Event, KeyValue};
+    use keelson_grpc::mvccpb::{Event, KeyValue};
 
     use super::*;
     use crate::mvcc::ChangeEvent;

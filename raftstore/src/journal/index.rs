@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use keelson_wire::raft::JournalFrame;
+use keelson_grpc::raft::JournalFrame;
 
 use super::files::File;
 

@@ -26,18 +26,17 @@ mod tests;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use keelson_wire::raft as wire;
-use keelson_wire::raft::JournalFrame;
+pub use files::{Directory, File, Files};
+use frame::{FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES, SegmentHeader};
+use index::{Index, Segment};
+use keelson_grpc::raft as wire;
+use keelson_grpc::raft::JournalFrame;
+use mark::Mark;
 use parking_lot::RwLock;
 use prost::Message as _;
 
-pub use files::{Directory, File, Files};
-
 use crate::disk::{Error, Result};
 use crate::failpoints::{Point, reached};
-use frame::{FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES, SegmentHeader};
-use index::{Index, Segment};
-use mark::Mark;
 
 /// The preallocated size of a segment. A frame that is larger gets a larger segment.
 const SEGMENT_BYTES: u64 = 8 << 20;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use keelson_files::damage::{AsEvidence as _, Evidence, Failure, examine};
-use keelson_wire::raft::JournalFrame;
+use keelson_grpc::raft::JournalFrame;
 use parking_lot::RwLock;
 use prost::Message as _;
 

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use keelson_files::damage::{AsEvidence as _, Evidence};
-use keelson_wire::raft::{Entry, JournalFrame, JournalRun, LogId, Vote, entry::Payload};
+use keelson_grpc::raft::entry::Payload;
+use keelson_grpc::raft::{Entry, JournalFrame, JournalRun, LogId, Vote};
 use prost::Message as _;
 use rand::RngExt as _;
 use rand::rngs::StdRng;

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use keelson_wire::etcdserverpb::cluster_server;
-use keelson_wire::etcdserverpb::{
+use keelson_grpc::etcdserverpb::{
     Member, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse, MemberPromoteRequest,
     MemberPromoteResponse, MemberRemoveRequest, MemberRemoveResponse, MemberUpdateRequest, MemberUpdateResponse,
+    cluster_server,
 };
-use keelson_wire::raft as wire;
-use keelson_wire::raft::change_members_request::Change;
+use keelson_grpc::raft as wire;
+use keelson_grpc::raft::change_members_request::Change;
 use tonic::{Request, Response, Status};
 
 use super::Requests;

@@ -7,10 +7,10 @@
 use std::future::{Ready, ready};
 use std::sync::{Arc, OnceLock};
 
-use keelson_wire::codec::FittingCodec;
-use keelson_wire::raft as wire;
-use keelson_wire::raft::raft_server::RaftServer;
-use keelson_wire::repair::repair_server::{self, Repair, RepairServer};
+use keelson_grpc::codec::FittingCodec;
+use keelson_grpc::raft as wire;
+use keelson_grpc::raft::raft_server::RaftServer;
+use keelson_grpc::repair::repair_server::{self, Repair, RepairServer};
 use parking_lot::Mutex;
 use tonic::server::{Grpc, UnaryService};
 use tonic::{Request, Response, Status};

@@ -3,8 +3,8 @@
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
+use keelson_grpc::promises::promises_server::PromisesServer;
 use keelson_process::Shutdown;
-use keelson_wire::promises::promises_server::PromisesServer;
 use parking_lot::Mutex;
 use tokio::net::TcpStream;
 use tokio::task::AbortHandle;

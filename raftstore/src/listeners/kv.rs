@@ -3,10 +3,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use keelson_wire::etcdserverpb::kv_server;
-use keelson_wire::etcdserverpb::{
+use keelson_grpc::etcdserverpb::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse,
-    RangeRequest, RangeResponse, TxnRequest, TxnResponse,
+    RangeRequest, RangeResponse, TxnRequest, TxnResponse, kv_server,
 };
 use prost::Message;
 use tonic::{Request, Response, Status};

@@ -2,14 +2,13 @@
 
 use std::sync::Arc;
 
-use keelson_wire::etcdserverpb::lease_server;
-use keelson_wire::etcdserverpb::{
+use keelson_grpc::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseLeasesRequest,
     LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse, LeaseStatus, LeaseTimeToLiveRequest,
-    LeaseTimeToLiveResponse,
+    LeaseTimeToLiveResponse, lease_server,
 };
-use keelson_wire::raft::command::Change;
-use keelson_wire::raft::outcome::Result as Outcome;
+use keelson_grpc::raft::command::Change;
+use keelson_grpc::raft::outcome::Result as Outcome;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};

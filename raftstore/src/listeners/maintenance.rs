@@ -4,12 +4,11 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use futures::Stream;
-use keelson_wire::etcdserverpb::alarm_request::AlarmAction;
-use keelson_wire::etcdserverpb::maintenance_server;
-use keelson_wire::etcdserverpb::{
+use keelson_grpc::etcdserverpb::alarm_request::AlarmAction;
+use keelson_grpc::etcdserverpb::{
     AlarmMember, AlarmRequest, AlarmResponse, AlarmType, DefragmentRequest, DefragmentResponse, HashKvRequest,
     HashKvResponse, HashRequest, HashResponse, MoveLeaderRequest, MoveLeaderResponse, SnapshotRequest,
-    SnapshotResponse, StatusRequest, StatusResponse,
+    SnapshotResponse, StatusRequest, StatusResponse, maintenance_server,
 };
 use tonic::{Request, Response, Status};
 

@@ -5,9 +5,9 @@
 use std::io::ErrorKind;
 use std::time::Duration;
 
-use keelson_wire::etcdserverpb::Member;
-use keelson_wire::paths::member_paths_server::MemberPaths;
-use keelson_wire::paths::{MemberProbeRequest, Path, ProbeResponse};
+use keelson_grpc::etcdserverpb::Member;
+use keelson_grpc::paths::member_paths_server::MemberPaths;
+use keelson_grpc::paths::{MemberProbeRequest, Path, ProbeResponse};
 use tokio::net::TcpStream;
 use tonic::{Request, Response, Status};
 

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use keelson_wire::etcdserverpb::request_op::Request;
-use keelson_wire::etcdserverpb::{
+use keelson_grpc::etcdserverpb::request_op::Request;
+use keelson_grpc::etcdserverpb::{
     AlarmRequest, AlarmResponse, AlarmType, CompactionRequest, CompactionResponse, DeleteRangeRequest,
     DeleteRangeResponse, PutRequest, PutResponse, RangeRequest, RangeResponse, ResponseHeader, TxnRequest, TxnResponse,
 };
-use keelson_wire::raft as wire;
-use keelson_wire::raft::command::Change;
-use keelson_wire::raft::outcome::Result as Outcome;
+use keelson_grpc::raft as wire;
+use keelson_grpc::raft::command::Change;
+use keelson_grpc::raft::outcome::Result as Outcome;
 use prost::Message as _;
 use tonic::{Code, Status};
 
@@ -240,7 +240,7 @@ fn is_essential(change: &Change) -> bool {
     let Some(Request::RequestRange(mark)) = txn.failure.last().and_then(|last| last.request.as_ref()) else {
         return false;
     };
-    [keelson_wire::ESSENTIAL, keelson_wire::RENEWAL].iter().any(|key| mark.key == key.as_bytes())
+    [keelson_grpc::ESSENTIAL, keelson_grpc::RENEWAL].iter().any(|key| mark.key == key.as_bytes())
 }
 
 /// The part of a change that its size depends on.

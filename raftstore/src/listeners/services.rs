@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use http::Request;
+use keelson_grpc::etcdserverpb::cluster_server::{self, ClusterServer};
+use keelson_grpc::etcdserverpb::kv_server::{self, KvServer};
+use keelson_grpc::etcdserverpb::lease_server::{self, LeaseServer};
+use keelson_grpc::etcdserverpb::maintenance_server::{self, MaintenanceServer};
+use keelson_grpc::etcdserverpb::watch_server::{self, WatchServer};
+use keelson_grpc::paths::member_paths_server::{self, MemberPathsServer};
+use keelson_grpc::store::store_server::{self, StoreServer};
 use keelson_process::Shutdown;
-use keelson_wire::etcdserverpb::cluster_server::{self, ClusterServer};
-use keelson_wire::etcdserverpb::kv_server::{self, KvServer};
-use keelson_wire::etcdserverpb::lease_server::{self, LeaseServer};
-use keelson_wire::etcdserverpb::maintenance_server::{self, MaintenanceServer};
-use keelson_wire::etcdserverpb::watch_server::{self, WatchServer};
-use keelson_wire::paths::member_paths_server::{self, MemberPathsServer};
-use keelson_wire::store::store_server::{self, StoreServer};
 use tonic::Status;
 use tonic_health::pb::health_server::{self, HealthServer};
 use tonic_health::server::{HealthReporter, HealthService};
@@ -51,7 +51,7 @@ impl Services {
                 .max_decoding_message_size(largest)
                 .max_encoding_message_size(usize::MAX),
             store: StoreServer::new(pipeline::Pipeline::new(requests.clone()))
-                .max_decoding_message_size(keelson_wire::pipeline::MAX_MESSAGE_BYTES)
+                .max_decoding_message_size(keelson_grpc::pipeline::MAX_MESSAGE_BYTES)
                 .max_encoding_message_size(usize::MAX),
             watch: WatchServer::new(watch::Watch::new(requests.clone(), watch_settings))
                 .max_decoding_message_size(largest)

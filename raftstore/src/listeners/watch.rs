@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use keelson_wire::KNOWS_OWN_CHANGES;
-use keelson_wire::etcdserverpb::{WatchRequest, watch_server};
+use keelson_grpc::KNOWS_OWN_CHANGES;
+use keelson_grpc::etcdserverpb::{WatchRequest, watch_server};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::Requests;

@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use keelson_wire::mvccpb::KeyValue;
+use keelson_grpc::mvccpb::KeyValue;
 use prost::Message as _;
 
 use super::{Digest, Key, Revision, State, state_records};

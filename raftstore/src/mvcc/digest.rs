@@ -4,7 +4,7 @@
 //! The digest is a field of the state's head, and so is written in one batch with the records that it covers, and travels with them in
 //! snapshots and backups. An earlier release drops the field when it next writes the head: its state then has no digest, never a stale one.
 
-use keelson_wire::raft as wire;
+use keelson_grpc::raft as wire;
 use prost::Message;
 
 use super::{Key, State};

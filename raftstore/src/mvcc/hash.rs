@@ -1,6 +1,6 @@
 //! One number for all that a store has at a revision: equal on every member, or one of them is damaged.
 
-use keelson_wire::repair::FingerprintResponse;
+use keelson_grpc::repair::FingerprintResponse;
 
 use super::range::{Error, missing};
 use super::{State, Values as _};

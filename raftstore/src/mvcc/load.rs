@@ -5,9 +5,9 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use keelson_wire::etcdserverpb::LeaseGrantRequest;
-use keelson_wire::mvccpb::KeyValue;
-use keelson_wire::raft as wire;
+use keelson_grpc::etcdserverpb::LeaseGrantRequest;
+use keelson_grpc::mvccpb::KeyValue;
+use keelson_grpc::raft as wire;
 use prost::Message as _;
 
 use super::{Digest, Key, KeyHistory, Lease, Newest, State, Verifier};

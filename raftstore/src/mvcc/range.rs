@@ -3,10 +3,10 @@
 use std::cmp::Ordering;
 
 use bytes::Bytes;
-use keelson_wire::etcdserverpb::range_request::{SortOrder, SortTarget};
-use keelson_wire::etcdserverpb::{RangeRequest, RangeResponse, ResponseHeader};
-use keelson_wire::mvccpb::KeyValue;
-use keelson_wire::paging;
+use keelson_grpc::etcdserverpb::range_request::{SortOrder, SortTarget};
+use keelson_grpc::etcdserverpb::{RangeRequest, RangeResponse, ResponseHeader};
+use keelson_grpc::mvccpb::KeyValue;
+use keelson_grpc::paging;
 
 use super::index::{Keys, Seen};
 use super::{State, Values};

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use imbl::{OrdMap, OrdSet};
-use keelson_wire::mvccpb::KeyValue;
-use keelson_wire::raft as wire;
+use keelson_grpc::mvccpb::KeyValue;
+use keelson_grpc::raft as wire;
 use prost::Message as _;
 
 use super::{Key, KeyIndex, Revision};

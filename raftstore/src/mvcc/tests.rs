@@ -4,12 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use keelson_wire::etcdserverpb as etcd;
-use keelson_wire::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
-use keelson_wire::etcdserverpb::request_op::Request;
-use keelson_wire::raft as wire;
-use keelson_wire::raft::command::Change;
-use keelson_wire::raft::outcome::Result as Outcome;
+use keelson_grpc::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
+use keelson_grpc::etcdserverpb::request_op::Request;
+use keelson_grpc::raft::command::Change;
+use keelson_grpc::raft::outcome::Result as Outcome;
+use keelson_grpc::{etcdserverpb as etcd, raft as wire};
 use proptest::prelude::*;
 
 use super::*;
@@ -126,7 +125,7 @@ impl Values for Counting<'_> {
         self.0.horizon()
     }
 
-    fn value(&self, revision: Revision) -> crate::disk::Result<Option<keelson_wire::mvccpb::KeyValue>> {
+    fn value(&self, revision: Revision) -> crate::disk::Result<Option<keelson_grpc::mvccpb::KeyValue>> {
         self.1.set(self.1.get() + 1);
         self.0.value(revision)
     }

@@ -3,11 +3,11 @@
 //! As in etcd, the compares of nested transactions are checked before anything is changed, and a branch that cannot be
 //! carried out is refused as a whole.
 
-use keelson_wire::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
-use keelson_wire::etcdserverpb::request_op::Request;
-use keelson_wire::etcdserverpb::response_op::Response;
-use keelson_wire::etcdserverpb::{Compare, RequestOp, ResponseHeader, ResponseOp, TxnRequest, TxnResponse};
-use keelson_wire::mvccpb::KeyValue;
+use keelson_grpc::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
+use keelson_grpc::etcdserverpb::request_op::Request;
+use keelson_grpc::etcdserverpb::response_op::Response;
+use keelson_grpc::etcdserverpb::{Compare, RequestOp, ResponseHeader, ResponseOp, TxnRequest, TxnResponse};
+use keelson_grpc::mvccpb::KeyValue;
 
 use super::range::{Error, range};
 use super::{KeyRange, State, Values};

@@ -1,8 +1,8 @@
 //! What a request must be before it is proposed: etcd's own checks, in its order.
 
-use keelson_wire::etcdserverpb::range_request::{SortOrder, SortTarget};
-use keelson_wire::etcdserverpb::request_op::Request;
-use keelson_wire::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest};
+use keelson_grpc::etcdserverpb::range_request::{SortOrder, SortTarget};
+use keelson_grpc::etcdserverpb::request_op::Request;
+use keelson_grpc::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest};
 
 use super::KeyRange;
 use crate::rejection::Rejection;

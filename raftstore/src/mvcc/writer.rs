@@ -6,19 +6,19 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use keelson_wire::etcdserverpb::alarm_request::AlarmAction;
-use keelson_wire::etcdserverpb::request_op::Request;
-use keelson_wire::etcdserverpb::response_op::Response;
-use keelson_wire::etcdserverpb::{
+use keelson_grpc::etcdserverpb::alarm_request::AlarmAction;
+use keelson_grpc::etcdserverpb::request_op::Request;
+use keelson_grpc::etcdserverpb::response_op::Response;
+use keelson_grpc::etcdserverpb::{
     AlarmMember, AlarmRequest, AlarmResponse, AlarmType, CompactionRequest, CompactionResponse, DeleteRangeRequest,
     DeleteRangeResponse, LeaseGrantRequest, LeaseGrantResponse, LeaseRevokeRequest, LeaseRevokeResponse, PutRequest,
     PutResponse, ResponseHeader, ResponseOp, TxnRequest, TxnResponse,
 };
-use keelson_wire::mvccpb::event::EventType;
-use keelson_wire::mvccpb::{Event, KeyValue};
-use keelson_wire::raft as wire;
-use keelson_wire::raft::command::Change as Command;
-use keelson_wire::raft::outcome::Result as Outcome;
+use keelson_grpc::mvccpb::event::EventType;
+use keelson_grpc::mvccpb::{Event, KeyValue};
+use keelson_grpc::raft as wire;
+use keelson_grpc::raft::command::Change as Command;
+use keelson_grpc::raft::outcome::Result as Outcome;
 use prost::Message as _;
 
 use super::compaction::Removal;

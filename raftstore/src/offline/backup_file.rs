@@ -5,7 +5,7 @@ use std::io::{BufReader, Read as _};
 use std::path::Path;
 
 use bytes::Bytes;
-use keelson_wire::raft as wire;
+use keelson_grpc::raft as wire;
 use prost::Message as _;
 use sha2::{Digest as _, Sha256};
 

@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use clap::{ArgGroup, Args};
-use keelson_wire::etcdserverpb::RangeRequest;
-use keelson_wire::mvccpb::KeyValue;
+use keelson_grpc::etcdserverpb::RangeRequest;
+use keelson_grpc::mvccpb::KeyValue;
 use prost::Message as _;
 
 use super::backup_file::Backup;

@@ -13,11 +13,11 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use clap::Args;
 use keelson_files::damage::{Failure, examine};
+use keelson_grpc::raft as wire;
+use keelson_grpc::raft::JournalFrame;
+use keelson_grpc::raft::command::Change;
+use keelson_grpc::raft::entry::Payload;
 use keelson_process::identity::TlsFiles;
-use keelson_wire::raft as wire;
-use keelson_wire::raft::JournalFrame;
-use keelson_wire::raft::command::Change;
-use keelson_wire::raft::entry::Payload;
 use prost::Message as _;
 use tokio::net::TcpStream;
 

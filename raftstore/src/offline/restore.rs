@@ -8,8 +8,8 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use keelson_wire::raft as wire;
-use keelson_wire::raft::JournalFrame;
+use keelson_grpc::raft as wire;
+use keelson_grpc::raft::JournalFrame;
 use prost::Message as _;
 
 use super::backup_file::Backup;

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use keelson_wire::raft as wire;
-use keelson_wire::raft::entry::Payload as WirePayload;
+use keelson_grpc::raft as wire;
+use keelson_grpc::raft::entry::Payload as WirePayload;
 
 use super::types::{Command, Entry, LeaderId, LogId, Membership, Payload, Peer, StoredMembership, Vote};
 

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use keelson_wire::raft as wire;
+use keelson_grpc::raft as wire;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 

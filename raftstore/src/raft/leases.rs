@@ -12,11 +12,11 @@ use std::time::Duration;
 
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
+use keelson_grpc::etcdserverpb::LeaseRevokeRequest;
+use keelson_grpc::raft as wire;
+use keelson_grpc::raft::raft_client::RaftClient;
 use keelson_process::BoxError;
 use keelson_process::supervision::Actor;
-use keelson_wire::etcdserverpb::LeaseRevokeRequest;
-use keelson_wire::raft as wire;
-use keelson_wire::raft::raft_client::RaftClient;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 

@@ -6,14 +6,13 @@
 
 use std::fs::File;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
+use keelson_grpc::raft as wire;
+use keelson_grpc::raft::{JournalFrame, JournalRun};
 use keelson_process::liveness::{Pending, Work};
-use keelson_wire::raft as wire;
-use keelson_wire::raft::{JournalFrame, JournalRun};
 use openraft::storage::IOFlushed;
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
@@ -467,7 +466,7 @@ impl Group {
 mod tests {
     use std::path::Path;
 
-    use keelson_wire::raft::{LogId, Vote};
+    use keelson_grpc::raft::{LogId, Vote};
     use openraft::async_runtime::Oneshot;
     use openraft::type_config::alias::OneshotOf;
 

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use keelson_wire::raft as wire;
-use keelson_wire::raft::change_members_request::Change;
-use keelson_wire::repair::{ReplaceRequest, ReplaceResponse};
+use keelson_grpc::raft as wire;
+use keelson_grpc::raft::change_members_request::Change;
+use keelson_grpc::repair::{ReplaceRequest, ReplaceResponse};
 use openraft::ChangeMembers;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
 use tonic::Status;

@@ -10,10 +10,10 @@ use std::time::Duration;
 use futures::{Stream, StreamExt as _};
 use hyper_util::rt::TokioIo;
 use keelson_formats::host::without_brackets;
-use keelson_wire::raft as wire;
-use keelson_wire::raft::append_response::Result as Appended;
-use keelson_wire::raft::raft_client::RaftClient;
-use keelson_wire::repair::repair_client::RepairClient;
+use keelson_grpc::raft as wire;
+use keelson_grpc::raft::append_response::Result as Appended;
+use keelson_grpc::raft::raft_client::RaftClient;
+use keelson_grpc::repair::repair_client::RepairClient;
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::RPCOption;
@@ -452,6 +452,7 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
 #[cfg(test)]
 mod tests {
     use std::sync::atomic::AtomicU32;
+
     use tonic::body::Body;
 
     use super::*;

@@ -4,10 +4,10 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use futures::{Stream, StreamExt as _};
-use keelson_wire::raft as wire;
-use keelson_wire::raft::append_response::Result as Appended;
-use keelson_wire::raft::change_members_request::Change;
-use keelson_wire::raft::raft_server::{Raft, RaftServer};
+use keelson_grpc::raft as wire;
+use keelson_grpc::raft::append_response::Result as Appended;
+use keelson_grpc::raft::change_members_request::Change;
+use keelson_grpc::raft::raft_server::{Raft, RaftServer};
 use openraft::raft::{AppendEntriesRequest, AppendError, TransferLeaderRequest, VoteRequest, VoteResponse};
 use tonic::{Request, Response, Status, Streaming};
 

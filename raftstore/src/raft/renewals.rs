@@ -13,12 +13,11 @@ use std::collections::{BTreeSet, HashMap};
 
 use bytes::Bytes;
 use futures::future::try_join_all;
-use keelson_wire::etcdserverpb::compare::{CompareResult, TargetUnion};
-use keelson_wire::etcdserverpb::request_op::Request;
-use keelson_wire::etcdserverpb::{Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest};
-use keelson_wire::raft as wire;
-use keelson_wire::raft::command::Change;
-use keelson_wire::{RENEWAL, RENEWED_PREFIXES};
+use keelson_grpc::etcdserverpb::compare::{CompareResult, TargetUnion};
+use keelson_grpc::etcdserverpb::request_op::Request;
+use keelson_grpc::etcdserverpb::{Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest};
+use keelson_grpc::raft::command::Change;
+use keelson_grpc::{RENEWAL, RENEWED_PREFIXES, raft as wire};
 
 use super::Consensus;
 use super::types::{Command, Entry, Payload};

@@ -6,8 +6,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use keelson_wire::etcdserverpb::LeaseGrantRequest;
-use keelson_wire::repair::FingerprintResponse;
+use keelson_grpc::etcdserverpb::LeaseGrantRequest;
+use keelson_grpc::repair::FingerprintResponse;
 use prost::Message as _;
 
 use crate::disk::{self, Damage, NextState};

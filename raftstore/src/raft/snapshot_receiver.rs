@@ -13,7 +13,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
-use keelson_wire::raft as wire;
+use keelson_grpc::raft as wire;
 use prost::Message as _;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tonic::Status;

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use keelson_wire::raft as wire;
-use keelson_wire::raft::raft_client::RaftClient;
+use keelson_grpc::raft as wire;
+use keelson_grpc::raft::raft_client::RaftClient;
 use tokio::time::Instant;
 use tonic::{Code, Status};
 

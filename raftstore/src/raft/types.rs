@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use keelson_wire::raft as wire;
+use keelson_grpc::raft as wire;
 use prost::Message as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use tonic::Status;
@@ -115,7 +115,7 @@ pub type PeerChannel = BoxCloneSyncService<http::Request<Body>, http::Response<B
 
 #[cfg(test)]
 mod tests {
-    use keelson_wire::etcdserverpb::PutRequest;
+    use keelson_grpc::etcdserverpb::PutRequest;
 
     use super::*;
 

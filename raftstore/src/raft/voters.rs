@@ -1,6 +1,6 @@
 //! The voters, as a promise names them.
 
-use keelson_wire::promises::{Membership, Voter, VoterSet};
+use keelson_grpc::promises::{Membership, Voter, VoterSet};
 use openraft::async_runtime::watch::WatchReceiver as _;
 
 use super::consensus::Consensus;

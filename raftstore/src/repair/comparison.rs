@@ -4,9 +4,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use keelson_grpc::etcdserverpb::AlarmType;
+use keelson_grpc::repair::{FingerprintRequest, FingerprintResponse};
 use keelson_process::BoxError;
-use keelson_wire::etcdserverpb::AlarmType;
-use keelson_wire::repair::{FingerprintRequest, FingerprintResponse};
 use tokio::time::Instant;
 
 use super::record::{Phase, RecordFile};

@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::time::Duration;
 
+use keelson_grpc::repair::CopyStateRequest;
 use keelson_process::BoxError;
-use keelson_wire::repair::CopyStateRequest;
 
 use crate::disk::{Batch, DataDirectory, NextState, StateDirectory, States as _};
 use crate::mvcc::State;

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use keelson_files::damage::{self, examine};
-use keelson_wire::raft as wire;
+use keelson_grpc::raft as wire;
 
 use super::record::Member;
 use crate::disk::{self, DataDirectory, Identity, NextState, StateDirectory};

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use keelson_files::damage::examine;
+use keelson_grpc::repair::ReplaceRequest;
 use keelson_process::BoxError;
-use keelson_wire::repair::ReplaceRequest;
 use tokio::time::Instant;
 
 use super::data::{self, Data, Failure, Remedy};

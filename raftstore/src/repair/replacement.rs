@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use keelson_files::Durable;
+use keelson_grpc::raft as wire;
+use keelson_grpc::raft::change_members_request::Change;
+use keelson_grpc::repair::{ReplaceRequest, ReplaceResponse};
 use keelson_process::BoxError;
-use keelson_wire::raft as wire;
-use keelson_wire::raft::change_members_request::Change;
-use keelson_wire::repair::{ReplaceRequest, ReplaceResponse};
 
 use super::record::{Phase, RecordFile};
 use crate::disk::DataDirectory;

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{Stream, StreamExt as _};
-use keelson_wire::raft::SnapshotChunk;
-use keelson_wire::repair::repair_server::{Repair, RepairServer};
-use keelson_wire::repair::{
+use keelson_grpc::raft::SnapshotChunk;
+use keelson_grpc::repair::repair_server::{Repair, RepairServer};
+use keelson_grpc::repair::{
     CopyStateRequest, FingerprintRequest, FingerprintResponse, ReplaceRequest, ReplaceResponse,
 };
 use tonic::{Request, Response, Status};

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http_body::{Body as HttpBody, Frame};
-use keelson_wire::raft as wire;
+use keelson_grpc::raft as wire;
 use prost::Message as _;
 use tokio::sync::mpsc;
 use tonic::Status;
@@ -172,7 +172,7 @@ fn note(net: &Net, own: Id, path: &str, reply: &[u8]) {
 async fn serve(
     net: Net,
     own: Id,
-    mut service: keelson_wire::raft::raft_server::RaftServer<crate::raft::PeerService>,
+    mut service: keelson_grpc::raft::raft_server::RaftServer<crate::raft::PeerService>,
     head: http::request::Parts,
     items: mpsc::UnboundedReceiver<Item>,
     back: Inlet<Item>,

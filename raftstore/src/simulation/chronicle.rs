@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use keelson_wire::mvccpb::event::EventType;
-use keelson_wire::mvccpb::{Event, KeyValue};
+use keelson_grpc::mvccpb::event::EventType;
+use keelson_grpc::mvccpb::{Event, KeyValue};
 use prost::Message as _;
 
 use crate::mvcc::{Compaction, Key, KeyRange, State, state_records};

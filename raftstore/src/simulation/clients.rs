@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use keelson_wire::etcdserverpb::request_op::Request;
-use keelson_wire::etcdserverpb::{
+use keelson_grpc::etcdserverpb::request_op::Request;
+use keelson_grpc::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, LeaseGrantRequest, LeaseRevokeRequest, PutRequest, RangeRequest, RequestOp,
     TxnRequest,
 };
-use keelson_wire::raft::command::Change;
+use keelson_grpc::raft::command::Change;
 use rand::RngExt as _;
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom as _;

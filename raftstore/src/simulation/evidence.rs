@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use keelson_wire::raft as wire;
+use keelson_grpc::raft as wire;
 use openraft::RaftLogReader as _;
 use openraft::storage::RaftLogStorage as _;
 use parking_lot::Mutex;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use keelson_wire::raft::Node;
-use keelson_wire::raft::change_members_request::Change;
+use keelson_grpc::raft::Node;
+use keelson_grpc::raft::change_members_request::Change;
 use rand::RngExt as _;
 use rand::seq::{IndexedRandom as _, IteratorRandom as _};
 

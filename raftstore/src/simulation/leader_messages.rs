@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use keelson_wire::raft as wire;
+use keelson_grpc::raft as wire;
 use parking_lot::Mutex;
 use rand::RngExt as _;
 

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use keelson_wire::etcdserverpb::{LeaseGrantRequest, LeaseRevokeRequest};
-use keelson_wire::raft::command::Change;
+use keelson_grpc::etcdserverpb::{LeaseGrantRequest, LeaseRevokeRequest};
+use keelson_grpc::raft::command::Change;
 
 use super::net::Id;
 

@@ -9,8 +9,8 @@ use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use keelson_wire::raft as wire;
-use keelson_wire::raft::raft_server::RaftServer;
+use keelson_grpc::raft as wire;
+use keelson_grpc::raft::raft_server::RaftServer;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use keelson_wire::mvccpb::KeyValue;
+use keelson_grpc::mvccpb::KeyValue;
 use parking_lot::Mutex;
 
 use super::clients::probe;

@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use keelson_wire::mvccpb::event::EventType;
-use keelson_wire::mvccpb::{Event, KeyValue};
+use keelson_grpc::mvccpb::event::EventType;
+use keelson_grpc::mvccpb::{Event, KeyValue};
 
 use super::chronicle::Chronicle;
 use crate::mvcc::KeyRange;

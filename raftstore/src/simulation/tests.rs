@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use keelson_wire::raft as wire;
+use keelson_grpc::raft as wire;
 use parking_lot::Mutex;
 
 use super::clients::{probe, read};

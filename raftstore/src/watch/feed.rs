@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use keelson_wire::etcdserverpb::watch_create_request::FilterType;
-use keelson_wire::mvccpb::event::EventType;
-use keelson_wire::mvccpb::{Event, KeyValue};
+use keelson_grpc::etcdserverpb::watch_create_request::FilterType;
+use keelson_grpc::mvccpb::event::EventType;
+use keelson_grpc::mvccpb::{Event, KeyValue};
 use prost::Message as _;
 
 use crate::disk;

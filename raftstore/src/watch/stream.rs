@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt as _};
-use keelson_wire::etcdserverpb::watch_request::RequestUnion;
-use keelson_wire::etcdserverpb::{ResponseHeader, WatchCreateRequest, WatchRequest, WatchResponse};
-use keelson_wire::mvccpb::Event;
+use keelson_grpc::etcdserverpb::watch_request::RequestUnion;
+use keelson_grpc::etcdserverpb::{ResponseHeader, WatchCreateRequest, WatchRequest, WatchResponse};
+use keelson_grpc::mvccpb::Event;
 use prost::Message as _;
 use tonic::Status;
 

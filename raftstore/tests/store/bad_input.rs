@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use keelson_grpc::etcdserverpb::kv_client::KvClient;
 use keelson_wait::eventually;
-use keelson_wire::etcdserverpb::kv_client::KvClient;
 use prost::Message as _;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;

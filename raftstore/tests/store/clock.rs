@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use keelson_wire::etcdserverpb as etcd;
-use keelson_wire::etcdserverpb::lease_client::LeaseClient;
+use keelson_grpc::etcdserverpb as etcd;
+use keelson_grpc::etcdserverpb::lease_client::LeaseClient;
 
 use crate::harness::{Cluster, Member, get, put};
 

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use keelson_grpc::etcdserverpb as etcd;
 use keelson_wait::eventually;
-use keelson_wire::etcdserverpb as etcd;
 use raftstore::disk::{SledStorage, Storage as _};
 use tokio::sync::Mutex;
 
@@ -458,7 +458,7 @@ async fn a_leader_without_a_quorum_does_not_call_itself_one() {
     let leader = cluster.leader().await;
     (0..3).filter(|member| *member != leader).for_each(|member| cluster.members[member].kill());
     let channel = cluster.members[leader].channel().await;
-    let mut maintenance = keelson_wire::etcdserverpb::maintenance_client::MaintenanceClient::new(channel);
-    let status = maintenance.status(keelson_wire::etcdserverpb::StatusRequest {}).await.expect("a status").into_inner();
+    let mut maintenance = keelson_grpc::etcdserverpb::maintenance_client::MaintenanceClient::new(channel);
+    let status = maintenance.status(keelson_grpc::etcdserverpb::StatusRequest {}).await.expect("a status").into_inner();
     assert_eq!((status.leader, status.errors), (0, vec!["etcdserver: no leader".to_owned()]));
 }

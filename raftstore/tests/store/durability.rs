@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use keelson_wire::etcdserverpb as etcd;
+use keelson_grpc::etcdserverpb as etcd;
 
 use crate::harness::{Cluster, get, prefix, put};
 

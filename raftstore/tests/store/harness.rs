@@ -7,9 +7,9 @@ use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
 
+use keelson_grpc::etcdserverpb as etcd;
+use keelson_grpc::etcdserverpb::kv_client::KvClient;
 use keelson_wait::eventually;
-use keelson_wire::etcdserverpb as etcd;
-use keelson_wire::etcdserverpb::kv_client::KvClient;
 use tempfile::TempDir;
 use tonic::transport::Channel;
 

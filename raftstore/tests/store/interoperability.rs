@@ -3,8 +3,8 @@
 use std::io::Write as _;
 use std::process::{Command, Stdio};
 
+use keelson_grpc::etcdserverpb as etcd;
 use keelson_wait::eventually;
-use keelson_wire::etcdserverpb as etcd;
 
 use crate::harness::{Cluster, Member, own_loopback, prefix};
 

@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _};
+use keelson_grpc::etcdserverpb as etcd;
+use keelson_grpc::etcdserverpb::kv_client::KvClient;
+use keelson_grpc::etcdserverpb::watch_client::WatchClient;
+use keelson_grpc::etcdserverpb::watch_request::RequestUnion;
+use keelson_grpc::paging::{PAGE_BYTES, Pager};
+use keelson_grpc::store::store_client::StoreClient;
+use keelson_grpc::store::{Call, PipelineRequest, answer, call};
 use keelson_wait::{blocking_within, eventually};
-use keelson_wire::etcdserverpb as etcd;
-use keelson_wire::etcdserverpb::kv_client::KvClient;
-use keelson_wire::etcdserverpb::watch_client::WatchClient;
-use keelson_wire::etcdserverpb::watch_request::RequestUnion;
-use keelson_wire::paging::{PAGE_BYTES, Pager};
-use keelson_wire::store::store_client::StoreClient;
-use keelson_wire::store::{Call, PipelineRequest, answer, call};
 use prost::Message as _;
 use tonic::transport::Channel;
 

@@ -5,10 +5,10 @@ use std::path::Path;
 use std::process::{Command, Output};
 
 use futures::StreamExt as _;
+use keelson_grpc::etcdserverpb as etcd;
+use keelson_grpc::etcdserverpb::cluster_client::ClusterClient;
+use keelson_grpc::etcdserverpb::maintenance_client::MaintenanceClient;
 use keelson_wait::eventually;
-use keelson_wire::etcdserverpb as etcd;
-use keelson_wire::etcdserverpb::cluster_client::ClusterClient;
-use keelson_wire::etcdserverpb::maintenance_client::MaintenanceClient;
 
 use crate::harness::{Cluster, Member, get, prefix, put};
 

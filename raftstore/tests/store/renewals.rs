@@ -1,9 +1,9 @@
 //! Renewals of Leases wait in memory, so `kill -9` does to them what a power cut does.
 
-use keelson_wire::etcdserverpb::kv_client::KvClient;
-use keelson_wire::etcdserverpb::request_op::Request;
-use keelson_wire::etcdserverpb::{self as etcd, compare};
-use keelson_wire::mvccpb::KeyValue;
+use keelson_grpc::etcdserverpb::kv_client::KvClient;
+use keelson_grpc::etcdserverpb::request_op::Request;
+use keelson_grpc::etcdserverpb::{self as etcd, compare};
+use keelson_grpc::mvccpb::KeyValue;
 use tonic::transport::Channel;
 
 use crate::harness::{Cluster, get, put};
@@ -26,7 +26,7 @@ async fn renew(kv: &mut KvClient<Channel>, key: &str, revision: i64, value: &str
     let txn = etcd::TxnRequest {
         compare: vec![compare],
         success: vec![operation(Request::RequestPut(put(key, value.to_owned())))],
-        failure: [key, keelson_wire::RENEWAL].map(|key| operation(Request::RequestRange(get(key)))).to_vec(),
+        failure: [key, keelson_grpc::RENEWAL].map(|key| operation(Request::RequestRange(get(key)))).to_vec(),
     };
     let response = kv.txn(txn).await.expect("a transaction").into_inner();
     response.succeeded.then(|| response.header.expect("a header").revision)

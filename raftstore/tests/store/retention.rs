@@ -4,9 +4,9 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use keelson_grpc::etcdserverpb as etcd;
+use keelson_grpc::etcdserverpb::kv_client::KvClient;
 use keelson_wait::eventually;
-use keelson_wire::etcdserverpb as etcd;
-use keelson_wire::etcdserverpb::kv_client::KvClient;
 use tonic::transport::Channel;
 
 use crate::harness::{Cluster, Member, get, prefix, put};

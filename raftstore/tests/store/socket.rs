@@ -4,12 +4,12 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use futures::{SinkExt as _, StreamExt as _};
+use keelson_grpc::etcdserverpb::MemberListRequest;
+use keelson_grpc::etcdserverpb::cluster_client::ClusterClient;
+use keelson_grpc::etcdserverpb::kv_client::KvClient;
+use keelson_grpc::line::{Messages, PREFACE};
+use keelson_grpc::store::{Answer, Call, PipelineRequest, PipelineResponse, answer, call};
 use keelson_wait::eventually;
-use keelson_wire::etcdserverpb::MemberListRequest;
-use keelson_wire::etcdserverpb::cluster_client::ClusterClient;
-use keelson_wire::etcdserverpb::kv_client::KvClient;
-use keelson_wire::line::{Messages, PREFACE};
-use keelson_wire::store::{Answer, Call, PipelineRequest, PipelineResponse, answer, call};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 use tokio_util::codec::Framed;

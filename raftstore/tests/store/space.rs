@@ -3,10 +3,10 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use keelson_grpc::etcdserverpb as etcd;
+use keelson_grpc::etcdserverpb::alarm_request::AlarmAction;
+use keelson_grpc::etcdserverpb::maintenance_client::MaintenanceClient;
 use keelson_wait::eventually;
-use keelson_wire::etcdserverpb as etcd;
-use keelson_wire::etcdserverpb::alarm_request::AlarmAction;
-use keelson_wire::etcdserverpb::maintenance_client::MaintenanceClient;
 
 use crate::harness::{Cluster, get, put};
 

@@ -2,12 +2,12 @@
 
 use std::path::Path;
 
+use keelson_grpc::etcdserverpb::kv_client::KvClient;
+use keelson_grpc::promises::promises_client::PromisesClient;
+use keelson_grpc::promises::{RenewRequest, RevokeRequest, SurveyRequest};
+use keelson_grpc::raft::raft_client::RaftClient;
+use keelson_grpc::raft::{AppendRequest, IdentifyRequest, ProposeRequest, Vote, VoteRequest};
 use keelson_wait::eventually;
-use keelson_wire::etcdserverpb::kv_client::KvClient;
-use keelson_wire::promises::promises_client::PromisesClient;
-use keelson_wire::promises::{RenewRequest, RevokeRequest, SurveyRequest};
-use keelson_wire::raft::raft_client::RaftClient;
-use keelson_wire::raft::{AppendRequest, IdentifyRequest, ProposeRequest, Vote, VoteRequest};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use tonic::Code;
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Identity};

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use keelson_grpc::etcdserverpb as etcd;
+use keelson_grpc::etcdserverpb::watch_client::WatchClient;
+use keelson_grpc::etcdserverpb::watch_request::RequestUnion;
+use keelson_grpc::store::call::Request as Asked;
+use keelson_grpc::store::store_client::StoreClient;
+use keelson_grpc::store::{Call, PipelineRequest, ReadIndexRequest, answer};
 use keelson_wait::eventually;
-use keelson_wire::etcdserverpb as etcd;
-use keelson_wire::etcdserverpb::watch_client::WatchClient;
-use keelson_wire::etcdserverpb::watch_request::RequestUnion;
-use keelson_wire::store::call::Request as Asked;
-use keelson_wire::store::{Call, PipelineRequest, ReadIndexRequest, answer, store_client::StoreClient};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;

@@ -1,8 +1,8 @@
 //! Two members and a witness.
 
+use keelson_grpc::etcdserverpb::MemberListRequest;
+use keelson_grpc::etcdserverpb::cluster_client::ClusterClient;
 use keelson_wait::eventually;
-use keelson_wire::etcdserverpb::MemberListRequest;
-use keelson_wire::etcdserverpb::cluster_client::ClusterClient;
 
 use crate::harness::{Cluster, Member, get, put};
 

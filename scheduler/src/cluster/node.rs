@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Node, NodeSelector, Taint};
 use keelson_client::{ObjectKey, placement};
-use keelson_objects::storage::sized::Room;
+use keelson_volumes::storage::sized::Room;
 use smallvec::SmallVec;
 
 use super::topology::domains;

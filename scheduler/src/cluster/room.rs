@@ -1,12 +1,12 @@
-//! Which volumes of the class `sized`, and which claims, take a node's [room](keelson_objects::storage::sized::Room).
+//! Which volumes of the class `sized`, and which claims, take a node's [room](keelson_volumes::storage::sized::Room).
 
 use std::collections::{HashMap, HashSet};
 
 use k8s_openapi::api::core::v1::PersistentVolume;
 use keelson_client::ObjectKey;
 use keelson_client::local_volumes::{node_of, shape, state_of};
-use keelson_objects::storage::sized::Mode;
-use keelson_volume::image::Action;
+use keelson_volumes::image::Action;
+use keelson_volumes::storage::sized::Mode;
 
 /// An index by node, so that the evaluation of one node does not read the volumes of the others.
 #[derive(Default)]

@@ -7,8 +7,8 @@ use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::StorageClass;
 use keelson_client::storage::{claim_of, class_of_claim, class_of_volume, request, volume_name};
 use keelson_client::{ObjectKey, annotation};
-use keelson_objects::storage::SELECTED_NODE;
-use keelson_objects::storage::sized::{self, Mode};
+use keelson_volumes::storage::sized::Mode;
+use keelson_volumes::storage::{SELECTED_NODE, sized};
 
 use super::drivers::Drivers;
 use super::room::Bookings;

@@ -10,7 +10,7 @@ use keelson_client::storage::{
     best_match, class_of_claim, is_bound, is_reachable, request, volume_name, waits_for_consumer,
 };
 use keelson_client::{Cached, ObjectKey, annotation};
-use keelson_objects::storage::sized::{Room, SOURCE_NODE};
+use keelson_volumes::storage::sized::{Room, SOURCE_NODE};
 
 use super::{Plugin, Rejection};
 use crate::cluster::{ClusterState, NodeInfo, PodInfo};

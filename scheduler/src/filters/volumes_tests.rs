@@ -1,5 +1,5 @@
-use keelson_objects::storage::{PROVISIONED_BY, SELECTED_NODE, directories, sized};
-use keelson_volume::{image, moves};
+use keelson_volumes::storage::{PROVISIONED_BY, SELECTED_NODE, directories, sized};
+use keelson_volumes::{image, moves};
 use serde_json::{Value, json};
 
 use super::*;
@@ -10,7 +10,7 @@ fn claim(cluster: &mut ClusterState, name: &str, more: Value) {
         "metadata": {"name": name, "namespace": "default"},
         "spec": {"accessModes": ["ReadWriteOnce"], "storageClassName": "late", "resources": {"requests": {"storage": "1Gi"}}},
     });
-    keelson_objects::patch::merge_patch(&mut claim, &more);
+    keelson_objects::value::merge_patch(&mut claim, &more);
     let key = ObjectKey::new("default", name);
     cluster.storage.set_claim(&key, Some(Arc::new(serde_json::from_value(claim).expect("a claim"))));
 }
@@ -23,7 +23,7 @@ fn volume(cluster: &mut ClusterState, name: &str, host: &str, more: Value) {
             "nodeAffinity": {"required": {"nodeSelectorTerms": [term]}}},
         "status": {"phase": "Available"},
     });
-    keelson_objects::patch::merge_patch(&mut volume, &more);
+    keelson_objects::value::merge_patch(&mut volume, &more);
     cluster.storage.set_volume(name, Some(Arc::new(serde_json::from_value(volume).expect("a volume"))));
 }
 
@@ -74,7 +74,7 @@ fn claims_are_found_before_nodes_are_looked_at() {
 #[test]
 fn a_new_claim_for_many_nodes_prefers_a_node_with_nfs_to_an_emptier_one() {
     let mut cluster = cluster(&["plain"]);
-    cluster.set_node(node("nfs", "1", json!({keelson_volume::sharing::CAPABLE: "true"}), json!({})));
+    cluster.set_node(node("nfs", "1", json!({keelson_volumes::sharing::CAPABLE: "true"}), json!({})));
     class(&mut cluster, "late", directories::PROVISIONER, "WaitForFirstConsumer", Value::Null);
     claim(&mut cluster, "once", json!({}));
     claim(&mut cluster, "many", json!({"spec": {"accessModes": ["ReadWriteMany"]}}));
@@ -155,7 +155,7 @@ fn image(cluster: &mut ClusterState, more: Value) {
         "spec": {"local": {"path": "/", "fsType": "xfs"}, "claimRef": {"uid": "1"}},
         "status": {"phase": "Bound"},
     });
-    keelson_objects::patch::merge_patch(&mut image, &more);
+    keelson_objects::value::merge_patch(&mut image, &more);
     volume(cluster, "v", "a", image);
 }
 

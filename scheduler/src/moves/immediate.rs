@@ -10,8 +10,8 @@ use keelson_client::local_volumes::{annotation_patch, can_share, wants_sharing};
 use keelson_client::nodes::is_ready;
 use keelson_client::storage::{class_of_claim, volume_name, waits_for_consumer};
 use keelson_client::{Cached as _, Client, Patch, annotation, reference};
-use keelson_objects::storage::sized::SOURCE_NODE;
-use keelson_objects::storage::{PROVISIONER, SELECTED_NODE, directories, sized};
+use keelson_volumes::storage::sized::SOURCE_NODE;
+use keelson_volumes::storage::{PROVISIONER, SELECTED_NODE, directories, sized};
 use serde_json::json;
 use tokio::time::sleep;
 

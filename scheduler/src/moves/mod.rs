@@ -1,4 +1,4 @@
-//! Chooses the nodes to which local volumes move. [`keelson_volume::moves`] describes the whole protocol.
+//! Chooses the nodes to which local volumes move. [`keelson_volumes::moves`] describes the whole protocol.
 //!
 //! It decides on a snapshot of the scheduler's state, outside the scheduler's actor. The room that it finds is not reserved against
 //! pods that arrive during the copy.
@@ -18,14 +18,14 @@ use k8s_openapi::api::core::v1::PersistentVolume;
 use keelson_client::Client;
 use keelson_client::local_volumes::{annotate, node_of};
 use keelson_process::BoxError;
-use keelson_volume::Phase;
-use keelson_volume::moves::{self, FAILURE, Failure, MOVE, Move, REQUEST, TO_STANDBY};
+use keelson_volumes::Phase;
+use keelson_volumes::moves::{self, FAILURE, Failure, MOVE, Move, REQUEST, TO_STANDBY};
+use plan::{Group, state};
 use serde_json::json;
+use successors::Successors;
 
 use crate::profile::Profiles;
 use crate::service::Caches;
-use plan::{Group, state};
-use successors::Successors;
 
 /// A node begins no further move while it copies this many volumes. Volumes that share a pod begin together all the same.
 const MAX_COPIES_PER_NODE: usize = 4;

@@ -1,4 +1,4 @@
-//! Decides whether a group needs a new [pair](keelson_volume::standby::Pair). Pure.
+//! Decides whether a group needs a new [pair](keelson_volumes::standby::Pair). Pure.
 
 use std::sync::Arc;
 
@@ -8,8 +8,8 @@ use keelson_client::nodes::{is_ready, ready_condition};
 use keelson_client::storage::{claim_of, volume_name};
 use keelson_client::{ObjectKey, annotation};
 use keelson_objects::fencing::Fence;
-use keelson_volume::standby::{Freshness, MAX_MEMBERS, REQUEST, is_requested};
-use keelson_volume::{Activity, Volume, common_pair};
+use keelson_volumes::standby::{Freshness, MAX_MEMBERS, REQUEST, is_requested};
+use keelson_volumes::{Activity, Volume, common_pair};
 
 use super::plan::Group;
 use crate::cluster::ClusterState;

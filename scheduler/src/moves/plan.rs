@@ -7,8 +7,8 @@ use keelson_client::local_volumes::{can_share, is_shared, node_of, state_of};
 use keelson_client::nodes::is_ready;
 use keelson_client::storage::{claim_of, volume_name};
 use keelson_client::{ObjectKey, annotation};
-use keelson_volume::Activity;
-use keelson_volume::moves::{CAPABLE, FOR_DRAIN, State, TO_STANDBY};
+use keelson_volumes::Activity;
+use keelson_volumes::moves::{CAPABLE, FOR_DRAIN, State, TO_STANDBY};
 
 use crate::cluster::{ClusterState, NodeInfo, PodInfo, image_bytes};
 use crate::{filters, scores};
@@ -116,8 +116,8 @@ impl Group {
 
     /// Returns the node for the group's standby, which is a node that the group could move to. This modifies `cluster`.
     pub fn choose_standby(&self, cluster: &mut ClusterState) -> Result<String, String> {
-        let source = self.check_source(cluster, Activity::Pair, keelson_volume::standby::CAPABLE)?;
-        self.choose(cluster, source, None, keelson_volume::standby::CAPABLE)
+        let source = self.check_source(cluster, Activity::Pair, keelson_volumes::standby::CAPABLE)?;
+        self.choose(cluster, source, None, keelson_volumes::standby::CAPABLE)
     }
 
     /// Returns the standby's node if the group's pods would start there. They then count on that node, as its failover would put them.
@@ -318,7 +318,7 @@ fn objection_after_preemption(cluster: &mut ClusterState, pods: &[Arc<PodInfo>],
     let residents = cluster.node(name).into_iter().flat_map(|node| node.pods.values());
     let victims = Vec::from_iter(residents.filter(|pod| Some(pod.priority) < priority).cloned());
     victims.iter().for_each(|victim| drop(cluster.remove_pod(&victim.key)));
-    let objection = objection(cluster, pods, 0, name, keelson_volume::standby::CAPABLE);
+    let objection = objection(cluster, pods, 0, name, keelson_volumes::standby::CAPABLE);
     for victim in victims {
         cluster.assume(victim, name);
     }
@@ -332,9 +332,9 @@ fn is_capable(node: &Node, capability: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use keelson_client::local_volumes::affinity;
-    use keelson_objects::storage::{PROVISIONED_BY, directories, sized};
-    use keelson_volume::moves::{MOVE, REQUEST};
-    use keelson_volume::{image, sharing, standby};
+    use keelson_volumes::moves::{MOVE, REQUEST};
+    use keelson_volumes::storage::{PROVISIONED_BY, directories, sized};
+    use keelson_volumes::{image, sharing, standby};
     use serde_json::{Value, json};
 
     use super::*;
@@ -359,7 +359,7 @@ mod tests {
         let here = affinity(cluster.node("a").and_then(|node| node.node.as_deref()).expect("a node"));
         let volumes = ["x", "y", "z"].map(|name| {
             let metadata =
-                json!({"name": name, "uid": name, "annotations": {keelson_objects::storage::BIND_COMPLETED: "yes"}});
+                json!({"name": name, "uid": name, "annotations": {keelson_volumes::storage::BIND_COMPLETED: "yes"}});
             let claim = json!({"metadata": metadata, "spec": {"volumeName": name}});
             cluster.storage.set_claim(&ObjectKey::new("default", name), typed(claim));
             let metadata = json!({"name": name, "labels": {"keelson.dev/node": "a"}, "annotations": annotations[name]});
@@ -440,7 +440,7 @@ mod tests {
     fn a_standby_takes_room_and_is_the_first_choice_of_its_own_volume() {
         let image = |name: &str, standby: &str| {
             let pair = json!({"id": "1", "node": standby, "members": [name]}).to_string();
-            json!({PROVISIONED_BY: directories::PROVISIONER, keelson_volume::standby::PAIR: pair})
+            json!({PROVISIONED_BY: directories::PROVISIONER, keelson_volumes::standby::PAIR: pair})
         };
         for [standby, other] in [["b", "c"], ["c", "b"]] {
             assert_eq!(choose(json!({"x": image("x", standby)}), &[]).1, Ok(standby.to_owned()));

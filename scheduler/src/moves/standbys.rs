@@ -1,4 +1,4 @@
-//! Chooses the nodes that keep standby copies. [`keelson_volume::standby`] describes the whole protocol.
+//! Chooses the nodes that keep standby copies. [`keelson_volumes::standby`] describes the whole protocol.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,8 +8,8 @@ use keelson_client::local_volumes::{annotation_patch, image_mode, state_of};
 use keelson_client::storage::claim_of;
 use keelson_client::{Client, Patch, annotation};
 use keelson_process::BoxError;
-use keelson_volume::outdated::REMEMBERED;
-use keelson_volume::standby::{Freshness, GIVEN_UP, GivenUp, NODE, PAIR, Pair, REPORT, REQUEST, UNPLACED};
+use keelson_volumes::outdated::REMEMBERED;
+use keelson_volumes::standby::{Freshness, GIVEN_UP, GivenUp, NODE, PAIR, Pair, REPORT, REQUEST, UNPLACED};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 

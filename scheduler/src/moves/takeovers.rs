@@ -7,8 +7,8 @@ use k8s_openapi::api::core::v1::PersistentVolume;
 use keelson_client::Client;
 use keelson_client::local_volumes::{annotate, state_of};
 use keelson_process::BoxError;
-use keelson_volume::moves::{FAILURE, REQUEST, TO_STANDBY};
-use keelson_volume::standby::UNPLACED;
+use keelson_volumes::moves::{FAILURE, REQUEST, TO_STANDBY};
+use keelson_volumes::standby::UNPLACED;
 use serde_json::json;
 
 use super::pairs::{may_hand_over, serves};

@@ -2,7 +2,7 @@
 
 use keelson_client::local_volumes::{can_share, wants_sharing};
 use keelson_client::storage::{class_of_claim, is_bound};
-use keelson_objects::storage::{directories, sized};
+use keelson_volumes::storage::{directories, sized};
 
 use crate::cluster::{ClusterState, NodeInfo, PodInfo};
 

@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use keelson_tests::harness::{Result, run};
+use keelson_harness::{Result, run};
 
 /// The entry points of jemalloc and of the C library's allocator.
 const ALLOCATING: [&str; 8] =

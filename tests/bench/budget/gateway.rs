@@ -6,7 +6,7 @@ use http_body_util::Full;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
-use keelson_tests::harness::{Cluster, Result};
+use keelson_harness::{Cluster, Result};
 use serde_json::json;
 use tokio::net::TcpListener;
 

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use http::Method;
-use keelson_tests::harness::{Failure, Result};
+use keelson_harness::{Failure, Result};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 

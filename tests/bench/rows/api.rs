@@ -5,7 +5,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use http::Method;
-use keelson_tests::harness::Result;
+use keelson_harness::Result;
 use serde_json::{Value, json};
 
 use crate::bare;
@@ -90,7 +90,7 @@ pub async fn list(server: &Server, table: &mut Table) -> Result<()> {
                         "containers": [{ "name": "c", "image": "registry.k8s.io/pause:3.10", "resources": { "requests": { "cpu": "1m", "memory": "1Mi" } } }] } });
                 connection.call(Method::POST, PATH, pod.to_string()).await?;
             }
-            Ok::<_, keelson_tests::harness::Failure>(())
+            Ok::<_, keelson_harness::Failure>(())
         }));
     }
     for filler in fillers {

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use http::Method;
 use http_body_util::BodyExt;
-use keelson_tests::harness::{Cluster, Failure, Result};
+use keelson_harness::{Cluster, Failure, Result};
 use serde_json::{Value, json};
 
 use crate::connection::{Connection, Server};

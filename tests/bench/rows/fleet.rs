@@ -2,10 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use keelson_tests::harness::{
+use keelson_e2e::scenarios::rollouts::{Release, set_up};
+use keelson_harness::{
     Fleet, Image, Machine, REGISTRY_PASSWORD, REGISTRY_USER, Registry, Result, WIRE, digest, eventually, self_checking,
 };
-use keelson_tests::scenarios::rollouts::{Release, set_up};
 use serde_json::{Value, json};
 
 use super::servers::summary;

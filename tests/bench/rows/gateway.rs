@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use http::Method;
+use keelson_e2e::scenarios::test_flags;
+use keelson_harness::{Background, Cluster, Network, Result, Shape, eventually, run};
 use keelson_process::identity::TlsFiles;
-use keelson_tests::harness::{Background, Cluster, Network, Result, Shape, eventually, run};
-use keelson_tests::scenarios::test_flags;
 use nix::sched::{CpuSet, sched_setaffinity};
 use nix::unistd::Pid;
 use serde_json::{Value, json};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use keelson_tests::harness::{Cluster, Result};
+use keelson_harness::{Cluster, Result};
 
 use crate::memory::{cpu_time, megabytes};
 use crate::table::Table;

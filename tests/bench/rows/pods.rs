@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use http::Method;
-use keelson_tests::harness::{Cluster, REGISTRY_PASSWORD, REGISTRY_USER, Result};
+use keelson_harness::{Cluster, REGISTRY_PASSWORD, REGISTRY_USER, Result};
 use serde_json::{Value, json};
 
 use super::World;

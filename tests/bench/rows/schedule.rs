@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use http::Method;
-use keelson_tests::harness::Result;
+use keelson_harness::Result;
 use serde_json::{Value, json};
 
 use super::api::namespace;

@@ -4,9 +4,7 @@ use std::path::Path;
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
-use keelson_tests::harness::{
-    Api, Background, Cluster, Fleet, Result, eventually, on_a_machine_of_its_own, program, run,
-};
+use keelson_harness::{Api, Background, Cluster, Fleet, Result, eventually, on_a_machine_of_its_own, program, run};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::json;

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use http::Method;
-use keelson_tests::harness::{Cluster, Result, run};
+use keelson_harness::{Cluster, Result, run};
 
 use crate::connection::Server;
 use crate::table::Table;

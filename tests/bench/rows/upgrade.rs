@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
-use keelson_tests::harness::{Api, Fleet, Installed, Result};
+use keelson_harness::{Api, Fleet, Installed, Result};
 use serde_json::json;
 
 use crate::table::Table;

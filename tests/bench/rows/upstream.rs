@@ -4,7 +4,7 @@ use std::net::TcpListener;
 use std::time::Duration;
 
 use http::Method;
-use keelson_tests::harness::{Background, Cluster, Result};
+use keelson_harness::{Background, Cluster, Result};
 
 use super::{api, writes};
 use crate::connection::Server;

@@ -1,6 +1,6 @@
 //! One TCP stream between two machines: plain, through the encrypted network, and through wireguard-go with the same MTU.
 
-use keelson_tests::harness::{Fleet, Machine, Result, eventually};
+use keelson_harness::{Fleet, Machine, Result, eventually};
 use serde_json::Value;
 
 use crate::table::Table;

@@ -1,8 +1,8 @@
 //! Request bodies: JSON, protobuf, YAML and patches, each followed by what the server does with the decoded object.
 
+use apiserver_schema::{FieldValidation, patch, protobuf};
 use keelson_formats::json::Limits;
-use keelson_objects::schema::FieldValidation;
-use keelson_objects::{meta, patch, protobuf, schema};
+use keelson_objects::meta;
 use serde_json::{Value, json};
 
 use crate::texts;
@@ -37,9 +37,9 @@ fn check_stored(mut object: Value) {
     let stored = object.to_string();
     assert!(serde_json::from_str::<Value>(&stored).is_ok(), "cannot be read again: {stored}");
     let (group, version) = meta::split_api_version(meta::api_version(&object));
-    let Some(kind) = schema::builtin().kind(group, version, meta::kind(&object)) else { return };
-    if schema::decode(&mut object, kind, FieldValidation::Warn).is_ok() {
-        schema::default(&mut object, kind);
+    let Some(kind) = apiserver_schema::builtin().kind(group, version, meta::kind(&object)) else { return };
+    if apiserver_schema::decode(&mut object, kind, FieldValidation::Warn).is_ok() {
+        apiserver_schema::default(&mut object, kind);
         drop(protobuf::encode(&object));
     }
 }
@@ -85,12 +85,12 @@ pub fn patches(input: &[u8]) {
     let Ok(document) = keelson_formats::json::parse_json(input, &Limits::default()).map(|parsed| parsed.value) else {
         return;
     };
-    let kind = schema::builtin().kind("", "v1", "Pod").expect("a built-in kind");
+    let kind = apiserver_schema::builtin().kind("", "v1", "Pod").expect("a built-in kind");
     let [mut by_operations, mut merged, mut strategic] = [pod(), pod(), pod()];
     if patch::json_patch(&mut by_operations, &document).is_err() {
         assert_eq!(by_operations, pod(), "a patch that fails changes nothing");
     }
-    patch::merge_patch(&mut merged, &document);
+    keelson_objects::value::merge_patch(&mut merged, &document);
     if patch::strategic_merge(&mut strategic, &document, &kind).is_err() {
         assert_eq!(strategic, pod(), "a patch that fails changes nothing");
     }

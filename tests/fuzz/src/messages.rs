@@ -11,7 +11,7 @@ mod error;
 mod frame;
 #[path = "../../../apiserver/handlers/src/streams/spdy/headers.rs"]
 mod headers;
-#[path = "../../../deploy/supervisor/src/join/line.rs"]
+#[path = "../../../deploy/membership/src/join/line.rs"]
 mod line;
 
 use error::Error;

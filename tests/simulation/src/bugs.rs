@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::sync::OnceLock;
 
-use keelson_wire::api::{CallRequest, Verb, WatchResponse};
+use keelson_grpc::api::{CallRequest, Verb, WatchResponse};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use clap::Parser as _;
 use futures::stream::{self, BoxStream, StreamExt as _};
+use keelson_grpc::api::api_server::{Api, ApiServer};
+use keelson_grpc::api::{CallRequest, CallResponse, Verb, WatchEvent, WatchRequest, WatchResponse, watch_event};
 use keelson_process::{Process, Shutdown};
-use keelson_wire::api::api_server::{Api, ApiServer};
-use keelson_wire::api::{CallRequest, CallResponse, Verb, WatchEvent, WatchRequest, WatchResponse, watch_event};
 use parking_lot::Mutex;
 use rand::seq::IteratorRandom as _;
 use serde_json::json;

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use keelson_wire::api::Verb;
+use keelson_grpc::api::Verb;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 

@@ -1,7 +1,7 @@
 //! What a user does in a run. Wherever faults strike, each scenario must come to the same end.
 
 use futures::future::{FutureExt as _, LocalBoxFuture, join_all};
-use keelson_wire::api::Verb;
+use keelson_grpc::api::Verb;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 

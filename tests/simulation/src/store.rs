@@ -6,12 +6,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::stream::{self, BoxStream, StreamExt as _};
-use keelson_wire::etcdserverpb::{
+use keelson_grpc::etcdserverpb::compare::TargetUnion;
+use keelson_grpc::etcdserverpb::watch_request::RequestUnion;
+use keelson_grpc::etcdserverpb::{
     self as etcd, RangeRequest, RangeResponse, ResponseHeader, TxnRequest, TxnResponse, WatchRequest, WatchResponse,
-    compare::TargetUnion, request_op, response_op, watch_request::RequestUnion, watch_server,
+    request_op, response_op, watch_server,
 };
-use keelson_wire::mvccpb::{Event, KeyValue, event::EventType};
-use keelson_wire::store::{Answer, PipelineRequest, PipelineResponse, ReadIndexResponse, answer, call, store_server};
+use keelson_grpc::mvccpb::event::EventType;
+use keelson_grpc::mvccpb::{Event, KeyValue};
+use keelson_grpc::store::{Answer, PipelineRequest, PipelineResponse, ReadIndexResponse, answer, call, store_server};
 use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::sync::watch;
@@ -145,7 +148,7 @@ impl store_server::Store for Member {
         &self,
         calls: Request<Streaming<PipelineRequest>>,
     ) -> Result<Response<Self::PipelineStream>, Status> {
-        let respond = |call: keelson_wire::store::Call| {
+        let respond = |call: keelson_grpc::store::Call| {
             let mut state = STATE.lock();
             let response = match call.request {
                 Some(call::Request::Txn(request)) => answer::Response::Txn(state.transact(request)),

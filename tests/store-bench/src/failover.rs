@@ -6,17 +6,16 @@ use std::time::{Duration, Instant};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 
-use crate::Result;
 use crate::client::{Times, ask};
-use crate::messages;
 use crate::server::Cluster;
+use crate::{Result, messages};
 
 /// Each survivor is asked as often as this; a server may keep an early call until it gives up.
 const EVERY: Duration = Duration::from_millis(10);
 
 async fn put(address: SocketAddr, number: u64) -> Result<()> {
     let template = messages::put(256);
-    ask::<keelson_wire::etcdserverpb::PutResponse>(address, template.path, &template.stamped(number)).await?;
+    ask::<keelson_grpc::etcdserverpb::PutResponse>(address, template.path, &template.stamped(number)).await?;
     Ok(())
 }
 

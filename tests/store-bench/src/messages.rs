@@ -1,8 +1,8 @@
 //! Requests, encoded once and stamped with their numbers.
 
 use bytes::{BufMut as _, Bytes, BytesMut};
-use keelson_wire::etcdserverpb as etcd;
-use keelson_wire::etcdserverpb::request_op::Request as Operation;
+use keelson_grpc::etcdserverpb as etcd;
+use keelson_grpc::etcdserverpb::request_op::Request as Operation;
 use prost::Message;
 
 pub const KEYS: u64 = 100_000;

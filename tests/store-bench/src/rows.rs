@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use keelson_wire::etcdserverpb::RangeResponse;
+use keelson_grpc::etcdserverpb::RangeResponse;
 
 use crate::client::{Times, Until, ask, load};
 use crate::messages::{self, KEYS, Template};

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use keelson_wire::etcdserverpb as etcd;
+use keelson_grpc::etcdserverpb as etcd;
 
 use crate::Result;
 use crate::client::ask;

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use keelson_wire::etcdserverpb as etcd;
+use keelson_grpc::etcdserverpb as etcd;
 use prost::Message as _;
 use tokio::sync::Notify;
 

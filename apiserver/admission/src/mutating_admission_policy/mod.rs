@@ -2,10 +2,10 @@
 
 mod mutate;
 
-use apiserver_core::cluster::Cluster;
-use apiserver_core::pipeline::{Attributes, Operation, Plugin, conform, schema_node_of};
-use apiserver_core::registry::Kind;
+use apiserver_cluster::Cluster;
 use apiserver_expressions::{Input, Run};
+use apiserver_pipeline::{Attributes, Operation, Plugin, conform, schema_node_of};
+use apiserver_registry::Kind;
 use async_trait::async_trait;
 use keelson_cel::MATCH_CONDITIONS_BUDGET;
 use keelson_objects::meta;

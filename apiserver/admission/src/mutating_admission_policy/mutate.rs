@@ -1,10 +1,10 @@
 //! What an object is after one mutation of a policy.
 
 use apiserver_expressions::{Compiler, Expression, Input, Names, Run, Variables, result_of};
+use apiserver_schema::managed_fields::{SchemaNode, overlay};
+use apiserver_schema::patch;
 use apiserver_validation::fields::Fields;
 use keelson_cel::{List, RUNTIME_BUDGET, Value};
-use keelson_objects::managed_fields::{SchemaNode, overlay};
-use keelson_objects::patch;
 use serde_json::Value as Json;
 
 use super::super::policies::Rules;
@@ -110,7 +110,7 @@ mod tests {
         let names = Names { patches: true, authorizer: true, params: false };
         let rules = Mutations::compile(&spec, names, &variables);
         let input = Input { object, ..Input::default() };
-        let deployment = keelson_objects::schema::builtin().kind("apps", "v1", "Deployment");
+        let deployment = apiserver_schema::builtin().kind("apps", "v1", "Deployment");
         mutate(&rules.mutations[0], &variables, &input, deployment.into())
     }
 

@@ -1,7 +1,7 @@
 //! The PodCertificateRequests that an agent may create. Signers trust the identity in a request, so all of it must be true.
 
-use apiserver_core::pipeline::{Attributes, Operation};
-use apiserver_core::request_info::RequestInfo;
+use apiserver_auth::request_info::RequestInfo;
+use apiserver_pipeline::{Attributes, Operation};
 use apiserver_validation::fields::Fields;
 use apiserver_validation::pods::is_mirror;
 use keelson_objects::meta;

@@ -1,6 +1,6 @@
 //! A node may not publish another node's WireGuard key. Peers would then have to choose between the two, and cut one of them off.
 
-use apiserver_core::pipeline::Attributes;
+use apiserver_pipeline::Attributes;
 use keelson_mesh::{ANNOTATION, Announcement, PublicKey};
 use keelson_objects::meta;
 use keelson_objects::status::StatusError;

@@ -9,9 +9,9 @@ mod pods;
 mod storage;
 mod tokens;
 
-use apiserver_core::certificates::SigningRequest;
-use apiserver_core::pipeline::{Attributes, Operation, Plugin};
-use apiserver_core::registry::Kind;
+use apiserver_cluster::certificates::SigningRequest;
+use apiserver_pipeline::{Attributes, Operation, Plugin};
+use apiserver_registry::Kind;
 use apiserver_validation::fields::Fields;
 use async_trait::async_trait;
 use keelson_objects::status::{GroupResource, StatusError};

@@ -1,6 +1,6 @@
 //! What an agent may do to pods: create mirror pods, and report on, evict and delete the pods of its node.
 
-use apiserver_core::pipeline::{Attributes, Operation};
+use apiserver_pipeline::{Attributes, Operation};
 use apiserver_validation::fields::{Fields, same};
 use apiserver_validation::meta::unchanged;
 use apiserver_validation::pods::{MIRROR, is_mirror, references};

@@ -5,10 +5,10 @@
 use apiserver_validation::fields::{Fields, same};
 use apiserver_validation::meta::unchanged;
 use keelson_objects::meta;
-use keelson_objects::storage::directories;
-use keelson_objects::storage::kept::KEEP_DELETED;
-use keelson_objects::storage::snapshots::{self, GIVEN_UP, SCHEDULED};
-use keelson_volume::{image, moves, outdated, sharing};
+use keelson_volumes::storage::kept::KEEP_DELETED;
+use keelson_volumes::storage::snapshots::{GIVEN_UP, SCHEDULED};
+use keelson_volumes::storage::{directories, snapshots};
+use keelson_volumes::{image, moves, outdated, sharing};
 use serde_json::{Value, json};
 
 const REPORTS: [&str; 4] = [moves::REPORT, image::REPORT, outdated::REMEMBERED, sharing::SERVER];
@@ -42,8 +42,8 @@ pub(super) fn check_volume(volume: &Value, old: &Value, node: &str) -> Result<()
         report != meta::annotation(old, key) && only_annotates(volume, old, key, report)
     };
     if meta::label(old, directories::NODE).is_some_and(|primary| primary != node) {
-        let report = keelson_volume::standby::REPORT;
-        let is_standby = meta::label(old, keelson_volume::standby::NODE) == Some(node);
+        let report = keelson_volumes::standby::REPORT;
+        let is_standby = meta::label(old, keelson_volumes::standby::NODE) == Some(node);
         if is_standby && only_annotates(volume, old, report, meta::annotation(volume, report)) {
             return Ok(());
         }
@@ -104,7 +104,7 @@ fn only_finalizes(object: &Value, old: &Value, finalizer: &str) -> bool {
 
 fn only_annotates(volume: &Value, old: &Value, key: &str, value: Option<&str>) -> bool {
     let mut annotated = old.clone();
-    keelson_objects::patch::merge_patch(&mut annotated, &json!({"metadata": {"annotations": {key: value}}}));
+    keelson_objects::value::merge_patch(&mut annotated, &json!({"metadata": {"annotations": {key: value}}}));
     is_unchanged(volume, &annotated)
         && meta::finalizers(volume).eq(meta::finalizers(old))
         && same(volume.sub("status"), old.sub("status"))
@@ -116,17 +116,17 @@ mod tests {
 
     fn patched(object: &Value, patch: &Value) -> Value {
         let mut object = object.clone();
-        keelson_objects::patch::merge_patch(&mut object, patch);
+        keelson_objects::value::merge_patch(&mut object, patch);
         object
     }
 
     #[test]
     fn a_standby_only_reports_and_no_other_node_does_that_for_it() {
-        let old = json!({"metadata": {"labels": {directories::NODE: "a", keelson_volume::standby::NODE: "b"}}});
+        let old = json!({"metadata": {"labels": {directories::NODE: "a", keelson_volumes::standby::NODE: "b"}}});
         let allows = |node, metadata| check_volume(&patched(&old, &json!({"metadata": metadata})), &old, node).is_ok();
-        for key in keelson_volume::standby::ANNOTATIONS {
+        for key in keelson_volumes::standby::ANNOTATIONS {
             let allowed = ["a", "b", "c"].map(|node| allows(node, json!({"annotations": {key: "{}"}})));
-            assert_eq!(allowed, [false, key == keelson_volume::standby::REPORT, false], "{key}");
+            assert_eq!(allowed, [false, key == keelson_volumes::standby::REPORT, false], "{key}");
         }
         for key in [directories::CREATE, moves::REPORT, image::REPORT, outdated::REMEMBERED] {
             assert!(!allows("b", json!({"annotations": {key: "false"}})), "{key}");
@@ -136,7 +136,7 @@ mod tests {
 
     #[test]
     fn a_primary_asks_for_no_other_move_than_to_its_standby() {
-        let plain = json!({"metadata": {"labels": {directories::NODE: "a", keelson_volume::standby::NODE: "b"}}});
+        let plain = json!({"metadata": {"labels": {directories::NODE: "a", keelson_volumes::standby::NODE: "b"}}});
         let with = |request| patched(&plain, &json!({"metadata": {"annotations": {moves::REQUEST: request}}}));
         let (own, other) = (Some(moves::TO_STANDBY), Some("c"));
         for (before, after, is_allowed) in

@@ -1,8 +1,8 @@
 //! The tokens that an agent may request: bound to a pod of its node, and for an audience that this pod asks for.
 
-use apiserver_core::cluster::Cluster;
-use apiserver_core::pipeline::Attributes;
-use apiserver_core::request_info::RequestInfo;
+use apiserver_auth::request_info::RequestInfo;
+use apiserver_cluster::Cluster;
+use apiserver_pipeline::Attributes;
 use apiserver_validation::fields::Fields;
 use apiserver_validation::pods::references;
 use keelson_objects::meta;

@@ -13,9 +13,9 @@ mod settings;
 #[cfg(test)]
 mod tests;
 
-use apiserver_core::audit::annotate;
-use apiserver_core::pipeline::{Attributes, Operation, Plugin};
-use apiserver_core::registry::Kind;
+use apiserver_auth::audit::annotate;
+use apiserver_pipeline::{Attributes, Operation, Plugin};
+use apiserver_registry::Kind;
 use apiserver_validation::fields::Fields;
 use async_trait::async_trait;
 use keelson_objects::selector::label::Labels;

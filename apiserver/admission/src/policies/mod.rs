@@ -6,10 +6,10 @@ mod policy;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use apiserver_core::cache::{Derived, Entry};
-use apiserver_core::cluster::Cluster;
-use apiserver_core::pipeline::Attributes;
-use apiserver_core::registry::Kind;
+use apiserver_cache::{Derived, Entry};
+use apiserver_cluster::Cluster;
+use apiserver_pipeline::Attributes;
+use apiserver_registry::Kind;
 use keelson_objects::status::StatusError;
 pub use policy::{Binding, Policy, Rules};
 use serde_json::Value;

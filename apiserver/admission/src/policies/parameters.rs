@@ -3,10 +3,10 @@
 use std::fmt;
 use std::sync::Arc;
 
-use apiserver_core::cache::{Entry, converted};
-use apiserver_core::cluster::Cluster;
-use apiserver_core::pipeline::Attributes;
-use apiserver_core::registry::Kind;
+use apiserver_cache::{Entry, converted};
+use apiserver_cluster::Cluster;
+use apiserver_pipeline::Attributes;
+use apiserver_registry::Kind;
 use apiserver_validation::fields::Fields;
 use keelson_objects::meta;
 use keelson_objects::selector::label::Selector;

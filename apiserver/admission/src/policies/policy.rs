@@ -1,7 +1,7 @@
 //! One policy and one binding, ready to be asked.
 
-use apiserver_core::pipeline::Attributes;
 use apiserver_expressions::{Compiler, MatchConditions, Names, Variables};
+use apiserver_pipeline::Attributes;
 use apiserver_validation::fields::Fields;
 use keelson_objects::meta;
 use keelson_objects::status::StatusError;

@@ -5,7 +5,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use apiserver_core::cluster::Cluster;
+use apiserver_cluster::Cluster;
 use apiserver_handlers::aggregation::{Question, Remotes};
 use apiserver_validation::amounts::Amounts;
 use apiserver_validation::fields::Fields;

@@ -1,7 +1,7 @@
 //! What a new or changed object costs, and whether a quota has as much left.
 
-use apiserver_core::cluster::Cluster;
-use apiserver_core::registry::Kind;
+use apiserver_cluster::Cluster;
+use apiserver_registry::Kind;
 use apiserver_validation::amounts;
 use apiserver_validation::amounts::Amounts;
 use apiserver_validation::fields::{Fields, FieldsMut};

@@ -1,8 +1,8 @@
 //! A pod can ask for the devices of a DeviceClass by a ResourceClaim or by an extended resource (KEP-5004). A quota on either name
 //! counts both, so a claim also uses the extended resources of its classes.
 
-use apiserver_core::cluster::Cluster;
-use apiserver_core::registry::Kind;
+use apiserver_cluster::Cluster;
+use apiserver_registry::Kind;
 use apiserver_validation::amounts;
 use apiserver_validation::amounts::Amounts;
 use apiserver_validation::fields::Fields;

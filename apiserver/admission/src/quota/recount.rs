@@ -4,9 +4,9 @@ use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use apiserver_core::cache::{Entry, Snapshot, encode};
-use apiserver_core::cluster::Cluster;
-use apiserver_core::registry::{Kind, Kinds};
+use apiserver_cache::{Entry, Snapshot, encode};
+use apiserver_cluster::Cluster;
+use apiserver_registry::{Kind, Kinds};
 use apiserver_storage::{Outcome, Write};
 use apiserver_validation::amounts;
 use apiserver_validation::amounts::Amounts;

@@ -1,6 +1,6 @@
 //! What an object uses, by the names that quotas have for it.
 
-use apiserver_core::registry::{Kind, Verb};
+use apiserver_registry::{Kind, Verb};
 use apiserver_validation::amounts;
 use apiserver_validation::amounts::Amounts;
 use apiserver_validation::fields::Fields;

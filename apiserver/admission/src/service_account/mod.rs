@@ -6,9 +6,9 @@ mod mountable;
 use std::sync::Arc;
 use std::time::Duration;
 
-use apiserver_core::cache::Entry;
-use apiserver_core::pipeline::{Attributes, Operation, Plugin};
-use apiserver_core::registry::Kind;
+use apiserver_cache::Entry;
+use apiserver_pipeline::{Attributes, Operation, Plugin};
+use apiserver_registry::Kind;
 use apiserver_validation::fields::{Fields, FieldsMut};
 use apiserver_validation::pods::{is_mirror, references};
 use async_trait::async_trait;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use apiserver_core::audit::annotate;
+use apiserver_auth::audit::annotate;
 use serde_json::{Value, json};
 
 use super::evaluation::Finding;

@@ -6,9 +6,9 @@ mod evaluation;
 use std::sync::Arc;
 
 use annotations::Annotations;
-use apiserver_core::cluster::Cluster;
-use apiserver_core::pipeline::{Attributes, Operation, Plugin};
-use apiserver_core::registry::Kind;
+use apiserver_cluster::Cluster;
+use apiserver_pipeline::{Attributes, Operation, Plugin};
+use apiserver_registry::Kind;
 use async_trait::async_trait;
 use evaluation::{Finding, Validations, evaluate};
 use keelson_objects::status::{Reason, StatusError};

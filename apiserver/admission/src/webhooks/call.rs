@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use apiserver_core::observed::{self, Call, Outcome};
-use apiserver_core::pipeline::Attributes;
-use apiserver_core::registry::Kind;
+use apiserver_cluster::observed;
+use apiserver_cluster::observed::{Call, Outcome};
+use apiserver_pipeline::Attributes;
+use apiserver_registry::Kind;
 use keelson_objects::status::StatusError;
 
 use super::hook::Hook;
@@ -47,7 +48,7 @@ pub async fn call(
     let response = body.and_then(|body| review::understand(&body, version, &uid, &hook.name, may_change));
     let is_rejected =
         response.as_ref().map_or(!hook.fails_open, |response| matches!(response.verdict, review::Verdict::Denied(_)));
-    apiserver_core::metrics::admission::webhook(
+    apiserver_pipeline::metrics::admission::webhook(
         &hook.name,
         attributes.operation.name(),
         may_change,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use apiserver_core::reach::Webhook;
+use apiserver_cluster::reach::Webhook;
 use apiserver_expressions::MatchConditions;
 use apiserver_validation::fields::Fields;
 use keelson_objects::status::StatusError;
@@ -60,7 +60,7 @@ impl Hook {
         let what = format!("failed calling webhook {:?}: {why}", self.name);
         if self.fails_open {
             tracing::warn!(error = %what, "an admission webhook is passed by");
-            apiserver_core::audit::annotate(&format!("failed-open.{audit_key}"), || self.name.clone());
+            apiserver_auth::audit::annotate(&format!("failed-open.{audit_key}"), || self.name.clone());
             return Ok(());
         }
         Err(StatusError::internal(what))

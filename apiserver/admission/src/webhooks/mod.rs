@@ -6,8 +6,8 @@ mod review;
 
 use std::sync::Arc;
 
-use apiserver_core::cache::Derived;
-use apiserver_core::cluster::Cluster;
+use apiserver_cache::Derived;
+use apiserver_cluster::Cluster;
 pub use call::{Failure, call};
 pub use hook::Hook;
 pub use review::Verdict;

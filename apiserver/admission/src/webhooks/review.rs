@@ -1,8 +1,8 @@
 //! AdmissionReview: what a webhook is asked, and what its response says.
 
-use apiserver_core::pipeline::Attributes;
-use apiserver_core::reach::Webhook;
-use apiserver_core::registry::Kind;
+use apiserver_cluster::reach::Webhook;
+use apiserver_pipeline::Attributes;
+use apiserver_registry::Kind;
 use apiserver_validation::fields::Fields;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;

@@ -52,7 +52,7 @@ use std::fmt::{self, Display};
 use std::ops::Deref;
 use std::sync::Arc;
 
-use apiserver_core::cache::Entry;
+use apiserver_cache::Entry;
 use bytes::Bytes;
 use keelson_objects::selector::label::Selector;
 use keelson_objects::time;

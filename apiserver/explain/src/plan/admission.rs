@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use apiserver_admission::assumed::Assumed;
 use apiserver_admission::quota::charge::{Purchase, charge, count, limits};
-use apiserver_core::pipeline::conform;
-use apiserver_core::registry::Kind;
-use apiserver_core::request::Request;
+use apiserver_cluster::request::Request;
+use apiserver_pipeline::conform;
+use apiserver_registry::Kind;
 use apiserver_validation::fields::{Fields, FieldsMut};
 use keelson_objects::meta;
 use keelson_objects::status::StatusError;

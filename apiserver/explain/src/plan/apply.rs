@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use apiserver_core::registry::{Kind, Verb};
-use apiserver_core::request::{APPLY, Body, Request};
+use apiserver_cluster::request::{APPLY, Body, Request};
+use apiserver_registry::{Kind, Verb};
 use apiserver_validation::fields::{Fields, FieldsMut, is_empty, same};
 use keelson_objects::meta;
 use keelson_objects::status::StatusError;

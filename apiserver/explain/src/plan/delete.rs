@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
-use apiserver_core::request_info::RequestInfo;
+use apiserver_auth::request_info::RequestInfo;
 use apiserver_validation::fields::{Fields, FieldsMut};
 use keelson_objects::meta;
 use keelson_objects::status::StatusError;
-use keelson_objects::storage::{CLAIM_PROTECTION, VOLUME_PROTECTION, directories, loss, snapshots};
 use keelson_questions::controllers::Question;
+use keelson_volumes::storage::{CLAIM_PROTECTION, VOLUME_PROTECTION, directories, loss, snapshots};
 use serde::Deserialize;
 use serde_json::{Value, json};
 

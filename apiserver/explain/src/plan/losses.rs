@@ -2,7 +2,7 @@
 
 use apiserver_validation::fields::Fields;
 use keelson_objects::meta;
-use keelson_objects::storage::{kept, sized, snapshots};
+use keelson_volumes::storage::{kept, sized, snapshots};
 use serde_json::Value;
 
 use super::effects::Type;

@@ -18,8 +18,8 @@ mod webhooks;
 mod workloads;
 mod world;
 
-use apiserver_core::caller::Caller;
-use apiserver_core::turns::Turns;
+use apiserver_cluster::caller::Caller;
+use apiserver_cluster::turns::Turns;
 use bytes::Bytes;
 use effects::Effect;
 use keelson_formats::json::{Limits, parse_json};

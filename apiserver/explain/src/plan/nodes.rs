@@ -2,15 +2,15 @@
 
 use std::collections::{HashMap, HashSet};
 
-use apiserver_core::registry::Verb;
-use apiserver_core::request::{Body, Request};
-use apiserver_core::request_info::RequestInfo;
+use apiserver_auth::request_info::RequestInfo;
+use apiserver_cluster::request::{Body, Request};
+use apiserver_registry::Verb;
 use apiserver_validation::fields::{Fields, FieldsMut};
 use keelson_objects::selector::label;
 use keelson_objects::status::StatusError;
 use keelson_objects::{fencing, meta};
 use keelson_questions::controllers::Question;
-use keelson_volume::moves;
+use keelson_volumes::moves;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -229,7 +229,7 @@ pub fn report_losses(world: &mut World, node: &Value) {
         if super::standbys::report_loss(world, &volume, name) {
             continue;
         }
-        let is_shared = meta::annotation(&volume, keelson_volume::sharing::CLIENTS).is_some();
+        let is_shared = meta::annotation(&volume, keelson_volumes::sharing::CLIENTS).is_some();
         let term = match volume.at(&["spec", "nodeAffinity", "required"]).items("nodeSelectorTerms") {
             [term] => term,
             [own, _] if is_shared => own,

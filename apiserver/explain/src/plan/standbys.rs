@@ -2,8 +2,8 @@
 
 use apiserver_validation::fields::{Fields, FieldsMut};
 use keelson_objects::{meta, time};
-use keelson_volume::Summary;
-use keelson_volume::standby::{MAX_DATA_LOSS, REQUEST, max_data_loss};
+use keelson_volumes::Summary;
+use keelson_volumes::standby::{MAX_DATA_LOSS, REQUEST, max_data_loss};
 use serde_json::{Value, json};
 
 use super::effects::Type;
@@ -19,7 +19,7 @@ pub fn report_loss(world: &mut World, volume: &Value, node: &str) -> bool {
         world.report(Type::Changed, volume, format!("claim {namespace}/{name} loses its standby"));
         return true;
     }
-    if summary.lag_seconds.is_none() || !keelson_volume::moves::is_directory_on(volume, node) {
+    if summary.lag_seconds.is_none() || !keelson_volumes::moves::is_directory_on(volume, node) {
         return false;
     }
     let claim = world.view.get(CLAIMS, namespace, name).found().unwrap_or_default();

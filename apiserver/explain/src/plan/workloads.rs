@@ -1,6 +1,6 @@
 //! The workloads that a plan has touched, as the controllers are shown them.
 
-use apiserver_core::cache::Entry;
+use apiserver_cache::Entry;
 use apiserver_validation::fields::{Fields, FieldsMut};
 use keelson_objects::meta;
 use keelson_questions::controllers::Workload;

@@ -1,9 +1,9 @@
 //! The state of a claim's backups, which its team may know although it comes from a PersistentVolume.
 
-use apiserver_core::cache::Entry;
+use apiserver_cache::Entry;
 use apiserver_validation::fields::Fields;
-use keelson_backup_state::{ClaimReport, Report};
 use keelson_objects::meta;
+use keelson_volumes::backups::{ClaimReport, Report};
 
 use super::Visible;
 use crate::objects::{NAMESPACES, VOLUMES};

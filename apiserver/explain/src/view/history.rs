@@ -4,7 +4,7 @@ use std::fmt::{self, Display};
 use std::sync::Arc;
 use std::time::Duration;
 
-use apiserver_core::caller::Parameters;
+use apiserver_cluster::caller::Parameters;
 use apiserver_history::{History, changes};
 use keelson_objects::status::StatusError;
 use serde::Deserialize;

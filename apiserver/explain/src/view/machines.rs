@@ -5,14 +5,14 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use apiserver_core::reach::own;
-use apiserver_core::request_info::RequestInfo;
+use apiserver_auth::request_info::RequestInfo;
+use apiserver_cluster::reach::own;
 use apiserver_history::{History, past};
 use futures::future::join_all;
+use keelson_grpc::etcdserverpb::RangeRequest;
 use keelson_objects::meta;
 use keelson_objects::status::StatusError;
 use keelson_questions::findings::{AGENT_PATH, Finding};
-use keelson_wire::etcdserverpb::RangeRequest;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

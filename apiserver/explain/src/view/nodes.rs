@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
-use apiserver_core::reach::agents;
+use apiserver_cluster::reach::agents;
+use keelson_grpc::observation::connection::Outcome;
+use keelson_grpc::observation::observer_client::ObserverClient;
+use keelson_grpc::observation::{Lookup, Observations, ObserveRequest, Response, Seen, Strain};
 use keelson_objects::meta;
 use keelson_objects::status::StatusError;
-use keelson_wire::observation::connection::Outcome;
-use keelson_wire::observation::observer_client::ObserverClient;
-use keelson_wire::observation::{Lookup, Observations, ObserveRequest, Response, Seen, Strain};
 use serde_json::Value;
 
 use super::parties::{Directory, Identity, Party};

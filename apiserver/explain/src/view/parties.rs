@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use apiserver_core::cache::Entry;
+use apiserver_cache::Entry;
 use apiserver_validation::fields::Fields;
 use ipnet::IpNet;
 use keelson_objects::meta;

@@ -4,13 +4,13 @@ use std::collections::{BTreeSet, HashMap};
 use std::io::ErrorKind;
 use std::time::Duration;
 
-use apiserver_core::cluster::Cluster;
-use apiserver_core::reach::{agents, servers};
+use apiserver_cluster::Cluster;
+use apiserver_cluster::reach::{agents, servers};
 use futures::future::join_all;
+use keelson_grpc::paths::node_paths_client::NodePathsClient;
+use keelson_grpc::paths::{DescribeRequest, Layer, Path, PodSelector, ProbeRequest, Target, Targets};
 use keelson_objects::meta;
 use keelson_objects::selector::label::Selector;
-use keelson_wire::paths::node_paths_client::NodePathsClient;
-use keelson_wire::paths::{DescribeRequest, Layer, Path, PodSelector, ProbeRequest, Target, Targets};
 use serde_json::Value;
 use tokio::net::TcpStream;
 use tokio::time::timeout;

@@ -1,7 +1,7 @@
 //! The catalog of pushed images. A caller learns only of the image that a pod gets, and finds its holders only by reading Nodes.
 
-use keelson_images::catalog::{KEY, NAME, NAMESPACE};
-use keelson_images::{Catalog, whole_name};
+use keelson_pushed_images::catalog::{KEY, NAME, NAMESPACE};
+use keelson_pushed_images::{Catalog, whole_name};
 
 use super::Visible;
 use crate::model::{Any, Config, Object as _, Pod, Time};

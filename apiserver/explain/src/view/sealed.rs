@@ -5,11 +5,11 @@
 
 use std::sync::Arc;
 
-use apiserver_core::cache::Entry;
-use apiserver_core::registry::Kind;
+use apiserver_cache::Entry;
+use apiserver_registry::Kind;
 use apiserver_validation::fields::Fields;
 use keelson_objects::meta;
-use keelson_objects::storage::ALIASES;
+use keelson_volumes::storage::ALIASES;
 use serde_json::{Value, json};
 
 use super::{Visible, selector_of};

@@ -3,11 +3,11 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use apiserver_core::caller::{Caller, PREFIX};
-use apiserver_core::observed::{Access, Observed};
-use apiserver_core::reach::{own, servers};
-use apiserver_core::request_info::RequestInfo;
-use apiserver_core::user::User;
+use apiserver_auth::request_info::RequestInfo;
+use apiserver_cluster::caller::{Caller, PREFIX};
+use apiserver_cluster::observed::{Access, Observed};
+use apiserver_cluster::reach::{own, servers};
+use apiserver_registry::user::User;
 use http_body_util::{BodyExt as _, Limited};
 use keelson_objects::status::{GroupResource, StatusError};
 use keelson_process::BoxError;

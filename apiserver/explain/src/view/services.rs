@@ -4,14 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apiserver_admission::assumed::Assumed;
-use apiserver_core::cache::converted;
-use apiserver_core::pipeline::Attributes;
-use apiserver_core::pipeline::admission::{Subject, Warnings};
-use apiserver_core::registry::{Kind, Verb};
-use apiserver_core::request::{Content, Request};
-use apiserver_core::user::User;
+use apiserver_cache::converted;
+use apiserver_cluster::request::{Content, Request};
 use apiserver_handlers::subresources::eviction::surge;
 use apiserver_handlers::subresources::eviction::surge::Surge;
+use apiserver_pipeline::Attributes;
+use apiserver_pipeline::admission::{Subject, Warnings};
+use apiserver_registry::user::User;
+use apiserver_registry::{Kind, Verb};
 use apiserver_validation::fields::Fields;
 use keelson_objects::status::StatusError;
 use keelson_objects::{meta, time};
@@ -78,8 +78,8 @@ impl View {
             let (mut nothing, warnings, now) = (Value::Null, Warnings::default(), time::now_seconds());
             let subject = Subject::deleted(&request.name, &mut nothing, &stored);
             let mut attributes = Attributes::new(&request, subject, &cluster, &warnings, &now);
-            cluster.admission().admit(&mut attributes).await?;
-            cluster.admission().validate(&attributes).await
+            apiserver_pipeline::admission_chain(&cluster).admit(&mut attributes).await?;
+            apiserver_pipeline::admission_chain(&cluster).validate(&attributes).await
         };
         self.wait(DRY_RUN_TIMEOUT, assumed.during(admitting))
     }

@@ -5,12 +5,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use apiserver_core::cache::Entry;
-use apiserver_core::caller::{Caller, PREFIX, Parameters};
-use apiserver_core::reach;
-use apiserver_core::reach::own;
-use apiserver_core::registry::Registry;
-use apiserver_core::request_info::RequestInfo;
+use apiserver_auth::request_info::RequestInfo;
+use apiserver_cache::Entry;
+use apiserver_cluster::caller::{Caller, PREFIX, Parameters};
+use apiserver_cluster::reach;
+use apiserver_cluster::reach::own;
+use apiserver_registry::Registry;
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use keelson_objects::meta;
@@ -186,7 +186,7 @@ async fn receive(
         Ok::<_, BoxError>(serde_json::from_slice(&body)?)
     };
     let received = tokio::time::timeout(TIMEOUT, receiving).await.map_err(|_| "it does not respond")?;
-    received.map_err(|error| apiserver_core::outbound::in_words(error.as_ref()))
+    received.map_err(|error| apiserver_outbound::in_words(error.as_ref()))
 }
 
 /// `GET trace/spans`, by which API servers ask each other. One span more than is shown tells that there are more.

@@ -5,9 +5,9 @@ use std::collections::{BTreeSet, HashMap};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use apiserver_core::cache::Entry;
-use apiserver_core::registry::{Kind, Registry};
-use apiserver_core::request_info::RequestInfo;
+use apiserver_auth::request_info::RequestInfo;
+use apiserver_cache::Entry;
+use apiserver_registry::{Kind, Registry};
 use jiff::Timestamp;
 use keelson_objects::meta;
 use keelson_objects::selector::label::{Labels, Operator, Selector};

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use keelson_backup_state::{ClaimReport, Severity, State};
+use keelson_volumes::backups::{ClaimReport, Severity, State};
 use serde::Serialize;
 
 use super::prelude::*;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use apiserver_core::backups::LEASES;
+use apiserver_cluster::backups::LEASES;
 use keelson_questions::findings::Finding as Found;
 
 use super::prelude::*;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::rc::Rc;
 
-use keelson_wire::observation::Seen;
+use keelson_grpc::observation::Seen;
 
 use super::prelude::*;
 use crate::view::history::{Change, Field};

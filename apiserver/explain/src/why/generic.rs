@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use apiserver_core::observed::{Access, Noted};
-use apiserver_core::registry::Kind;
+use apiserver_cluster::observed::{Access, Noted};
+use apiserver_registry::Kind;
+use apiserver_schema::FieldValidation;
 use apiserver_validation::fields::Fields;
-use keelson_objects::schema::{self, FieldValidation};
 
 use super::admission::denials;
 use super::prelude::*;
@@ -137,8 +137,8 @@ pub fn unknown_fields(inquiry: &Inquiry, object: &Meta) -> Option<Problem> {
     let warnings = match &kind.form {
         Some(form) => form.decode(&mut manifest),
         None => {
-            let schema = schema::builtin().kind(&kind.group, &kind.version, &kind.kind)?;
-            schema::decode(&mut manifest, schema, FieldValidation::Warn)
+            let schema = apiserver_schema::builtin().kind(&kind.group, &kind.version, &kind.kind)?;
+            apiserver_schema::decode(&mut manifest, schema, FieldValidation::Warn)
         }
     };
     let fields = List::if_any(warnings.ok()?.iter().filter_map(|warning| recorded::unknown_field(warning)))?;

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::ops::Deref;
 use std::sync::Arc;
 
-use apiserver_core::cache::Entry;
+use apiserver_cache::Entry;
 
 use super::causes::Detail;
 use super::causes::ObjectCause::*;

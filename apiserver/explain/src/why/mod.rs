@@ -35,8 +35,8 @@ mod triage;
 mod workloads;
 
 use admission::{denials, webhooks};
-use apiserver_core::caller::{Caller, Parameters};
-use apiserver_core::turns::Turns;
+use apiserver_cluster::caller::{Caller, Parameters};
+use apiserver_cluster::turns::Turns;
 use finding::{Finding, Problem};
 use inquiry::Inquiry;
 use keelson_objects::status::StatusError;
@@ -175,7 +175,7 @@ fn diagnose(inquiry: &Inquiry, object: &Meta) -> Option<Finding> {
         ("", "ConfigMap" | "Secret") => Finding::fine("exists"),
         ("", "PersistentVolumeClaim") => storage::claim(inquiry, &object.read()?),
         ("", "PersistentVolume") => storage::volume(inquiry, &object.read()?),
-        (keelson_objects::storage::snapshots::GROUP, "VolumeSnapshot") => snapshots::snapshot(&object.read()?),
+        (keelson_volumes::storage::snapshots::GROUP, "VolumeSnapshot") => snapshots::snapshot(&object.read()?),
         ("", "Node") => nodes::node(inquiry, &object.read()?),
         ("policy", "PodDisruptionBudget") => nodes::budget(inquiry, &object.read()?),
         ("", "Namespace") => Finding::new("is active", overview::within(inquiry, &object.name).problems),

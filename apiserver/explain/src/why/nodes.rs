@@ -1,11 +1,12 @@
 //! Nodes, their drains, and the store and backups of the servers.
 
-use apiserver_core::backups::{self, Backups};
+use apiserver_cluster::backups;
+use apiserver_cluster::backups::Backups;
 use apiserver_storage::health::Alarm;
-use keelson_objects::storage::damage::{IMAGES_DAMAGED, PODS_STALLED, VOLUMES_LOST};
+use keelson_grpc::observation::Strain;
+use keelson_grpc::observation::strain::Kind;
 use keelson_questions::findings::Finding as Found;
-use keelson_wire::observation::Strain;
-use keelson_wire::observation::strain::Kind;
+use keelson_volumes::storage::damage::{IMAGES_DAMAGED, PODS_STALLED, VOLUMES_LOST};
 
 use super::prelude::*;
 use super::pressure;

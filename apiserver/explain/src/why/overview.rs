@@ -3,11 +3,11 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use apiserver_core::caller::Parameters;
-use apiserver_core::request_info::RequestInfo;
+use apiserver_auth::request_info::RequestInfo;
+use apiserver_cluster::caller::Parameters;
 use keelson_objects::status::StatusError;
-use keelson_objects::storage::damage::DATA_LOST;
-use keelson_objects::storage::snapshots::EVERY;
+use keelson_volumes::storage::damage::DATA_LOST;
+use keelson_volumes::storage::snapshots::EVERY;
 
 use super::admission::webhooks;
 use super::prelude::*;
@@ -142,7 +142,7 @@ fn bound_suspects(inquiry: &Inquiry, namespace: &str) -> Vec<Arc<Entry>> {
     if !claims.is_empty() {
         let lost = Event::each(inquiry.events_with_reason(namespace, DATA_LOST)).map(|event| event.involved_object);
         let lost: HashSet<String> = lost.map(|claim| format!("{}/{}", claim.namespace, claim.name)).collect();
-        let keeps_copies = |claim: &Entry| mentions(claim, keelson_volume::standby::REQUEST) || mentions(claim, EVERY);
+        let keeps_copies = |claim: &Entry| mentions(claim, keelson_volumes::standby::REQUEST) || mentions(claim, EVERY);
         claims.retain(|claim| lost.contains(claim.key()) || keeps_copies(claim));
     }
     at_most(inquiry, MAX_OBJECTS, "claims with a standby, a schedule or lost data", claims)

@@ -1,6 +1,6 @@
 //! What every check works with: the typed objects, the causes, and the inquiry.
 
-pub use apiserver_core::cache::Entry;
+pub use apiserver_cache::Entry;
 
 pub use super::causes::AdmissionCause::*;
 pub use super::causes::ManifestCause::*;

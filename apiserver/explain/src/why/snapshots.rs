@@ -1,8 +1,7 @@
 //! VolumeSnapshots that have failed, and the schedules of claims.
 
-use keelson_objects::storage::snapshots::{EVERY, GROUP, SCHEDULED};
-
 use keelson_objects::selector::label::Labels as _;
+use keelson_volumes::storage::snapshots::{EVERY, GROUP, SCHEDULED};
 
 use super::prelude::*;
 

@@ -4,12 +4,12 @@ use std::cell::{OnceCell, RefCell};
 use std::collections::{HashMap, HashSet};
 use std::rc::Rc;
 
-use apiserver_core::cache::Entry;
-use apiserver_core::observed::Observed;
+use apiserver_cache::Entry;
+use apiserver_cluster::observed::Observed;
 use jiff::SignedDuration;
 use keelson_corefile::Rules;
+use keelson_grpc::node::listeners_response::Listener;
 use keelson_questions::findings::Finding;
-use keelson_wire::node::listeners_response::Listener;
 
 use crate::model::{Config, Pod, Time};
 use crate::objects::{CONFIG_MAPS, Ref, Resource, SERVICES, values_after};

@@ -2,10 +2,10 @@
 
 use keelson_formats::quantity::Quantity;
 use keelson_objects::fencing::FENCE;
-use keelson_objects::storage::damage::{DATA_LOST, DATA_PRESENT};
-use keelson_objects::storage::{PROVISIONED_BY, PROVISIONER, SELECTED_NODE, directories, sized};
-use keelson_volume::standby::{MAX_DATA_LOSS, REQUEST, max_data_loss};
-use keelson_volume::{Summary, image, sharing};
+use keelson_volumes::standby::{MAX_DATA_LOSS, REQUEST, max_data_loss};
+use keelson_volumes::storage::damage::{DATA_LOST, DATA_PRESENT};
+use keelson_volumes::storage::{PROVISIONED_BY, PROVISIONER, SELECTED_NODE, directories, sized};
+use keelson_volumes::{Summary, image, sharing};
 
 use super::prelude::*;
 use super::{nodes, snapshots};
@@ -98,10 +98,10 @@ fn behind(inquiry: &Inquiry, claim: &Claim, own_node: &str, summary: Summary) ->
     }
 }
 
-fn standby(inquiry: &Inquiry, claim: &Claim) -> Option<(keelson_volume::Volume, Summary)> {
+fn standby(inquiry: &Inquiry, claim: &Claim) -> Option<(keelson_volumes::Volume, Summary)> {
     let volume = inquiry.get(VOLUMES, "", &claim.spec.volume_name).found()?;
     let summary = Summary::of(&volume, |name| inquiry.get(NODES, "", name).found(), inquiry.now.as_second())?;
-    Some((keelson_volume::Volume::of_value(&volume), summary))
+    Some((keelson_volumes::Volume::of_value(&volume), summary))
 }
 
 /// Returns a problem if the claim's own copy must not or cannot be used, and another one may take its place.
@@ -117,7 +117,7 @@ fn removed_node(inquiry: &Inquiry, claim: &Claim) -> Option<Problem> {
 
 fn outdated(inquiry: &Inquiry, claim: &Claim) -> Option<Problem> {
     let name = non_empty(&claim.spec.volume_name)?;
-    let volume = keelson_volume::Volume::of_value(&inquiry.get(VOLUMES, "", name).found()?);
+    let volume = keelson_volumes::Volume::of_value(&inquiry.get(VOLUMES, "", name).found()?);
     match volume.newer_copy() {
         Some(newer) => {
             let cause = match newer.is_other_volume {
@@ -222,7 +222,7 @@ pub fn lost_data(inquiry: &Inquiry, object: &Meta, volume: &str) -> Option<Probl
     events.retain(|event| matches!(&*event.reason, DATA_LOST | DATA_PRESENT));
     // What was reported before the volume came to its present node, or by another one, no longer holds.
     let found = events.first().and_then(|_| inquiry.get(VOLUMES, "", volume).found());
-    let state = found.map(|found| keelson_volume::Volume::of_value(&found)).unwrap_or_default();
+    let state = found.map(|found| keelson_volumes::Volume::of_value(&found)).unwrap_or_default();
     let newest = events.into_iter().find(|event| {
         let is_of_other_node =
             non_empty(&event.source.host).zip(non_empty(&state.node)).is_some_and(|(host, own)| host != own);

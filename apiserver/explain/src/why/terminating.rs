@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use apiserver_core::registry::Kind;
-use keelson_objects::storage::{CLAIM_PROTECTION, VOLUME_PROTECTION, directories, snapshots};
+use apiserver_registry::Kind;
+use keelson_volumes::storage::{CLAIM_PROTECTION, VOLUME_PROTECTION, directories, snapshots};
 
 use super::prelude::*;
 use super::{nodes, pods, storage};

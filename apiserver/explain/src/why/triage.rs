@@ -4,7 +4,7 @@
 
 use std::sync::LazyLock;
 
-use apiserver_core::cache::Entry;
+use apiserver_cache::Entry;
 use memchr::memmem::Finder;
 use serde::Deserialize;
 

@@ -1,6 +1,6 @@
 //! Each fault has a healthy twin: probes that look much the same, and are no fault.
 
-use keelson_wire::paths::{Layer, Path};
+use keelson_grpc::paths::{Layer, Path};
 
 use crate::paths::{Fault, Survey};
 use crate::why::prelude::{Locate, PathCause, Ref};

@@ -1,8 +1,8 @@
 //! Validates the rules of a CustomResourceDefinition: that they are not empty, that their types fit, and what they can cost.
 
+use apiserver_schema::structural::{ListType, Schema as Structural};
 use apiserver_validation::fields::Fields;
 use apiserver_validation::{Errors, Path};
-use keelson_objects::structural::{ListType, Schema as Structural};
 use serde_json::Value;
 
 use super::declare::{Declared, MAX_REQUEST_BYTES, declare};

@@ -1,7 +1,7 @@
 //! How expressions see the nodes of a structural schema, and how large what stands there can get in one request.
 
+use apiserver_schema::structural::{ListType, Schema as Structural, Type};
 use keelson_cel::{ListKind, ListSchema, Schema, Shape};
-use keelson_objects::structural::{ListType, Schema as Structural, Type};
 use serde_json::Value;
 
 /// The largest request.

@@ -1,9 +1,9 @@
 //! Evaluates the rules of an object's kind on it.
 
+use apiserver_schema::structural::Schema as Structural;
 use apiserver_validation::Path;
 use keelson_cel::{Error, RUNTIME_BUDGET, Scope, Value};
 use keelson_objects::field::{ErrorKind, FieldError};
-use keelson_objects::structural::Schema as Structural;
 use serde_json::Value as Json;
 
 use super::declare::declare;

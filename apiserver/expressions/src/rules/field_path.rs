@@ -1,6 +1,6 @@
 //! `fieldPath`: where the error of a rule is said to be, below the rule's own node.
 
-use keelson_objects::structural::{Additional, Schema};
+use apiserver_schema::structural::{Additional, Schema};
 
 /// The path as errors write it: `.limits['a.b']` is `limits[a.b]`. None: there is no such field.
 pub fn normalize(schema: &Schema, path: &str) -> Option<String> {

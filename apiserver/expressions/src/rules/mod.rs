@@ -10,12 +10,11 @@ mod rule;
 
 use std::sync::OnceLock;
 
-use keelson_cel::{Schema, Shape, escape};
-use keelson_objects::structural::Schema as Structural;
-
+use apiserver_schema::structural::Schema as Structural;
 pub use check::check;
 use declare::declare;
 pub use evaluation::evaluate_default;
+use keelson_cel::{Schema, Shape, escape};
 use rule::Rule;
 
 /// The rules of a kind, compiled when its first object is validated.
@@ -49,7 +48,7 @@ fn compile(node: &Structural, schema: &Schema) -> Option<Node> {
     let properties: Vec<(Box<str>, Node)> = node.properties().filter_map(property).collect();
     let is_needed = !rules.is_empty() || each.is_some() || !properties.is_empty();
     let keys = match &node.list {
-        keelson_objects::structural::ListType::Map(keys) => keys.to_vec(),
+        apiserver_schema::structural::ListType::Map(keys) => keys.to_vec(),
         _ => Vec::new(),
     };
     is_needed.then(|| Node { rules, schema: schema.clone(), of: node.of.name(), keys, properties, each })

@@ -1,8 +1,8 @@
 //! One rule, compiled.
 
+use apiserver_schema::structural::Schema as Structural;
 use apiserver_validation::fields::Fields;
 use keelson_cel::{Environment, Program, Schema, Type};
-use keelson_objects::structural::Schema as Structural;
 use serde_json::Value;
 
 use super::field_path;

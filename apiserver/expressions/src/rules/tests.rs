@@ -1,5 +1,5 @@
+use apiserver_schema::structural::Schema as Structural;
 use apiserver_validation::{Errors, Path};
-use keelson_objects::structural::Schema as Structural;
 use serde_json::{Value, json};
 
 use super::*;

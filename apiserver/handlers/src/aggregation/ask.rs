@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use apiserver_core::cluster::Cluster;
-use apiserver_core::request::Body;
-use apiserver_core::user::User;
+use apiserver_cluster::Cluster;
+use apiserver_cluster::request::Body;
+use apiserver_registry::user::User;
 use bytes::Bytes;
 use http::{Method, Request, Response, header};
 use http_body_util::{BodyExt, Limited};
@@ -55,7 +55,8 @@ impl Question {
     /// The response as it begins, or why there is none.
     pub(super) async fn send(&self, cluster: &Cluster, remote: &Remote) -> Result<Response<Incoming>, String> {
         let destination =
-            apiserver_core::reach::endpoint_of_service(cluster, &remote.namespace, &remote.service, remote.port).await;
+            apiserver_cluster::reach::endpoint_of_service(cluster, &remote.namespace, &remote.service, remote.port)
+                .await;
         let uri = destination.map_err(|error| error.to_string())?.uri(&self.url[url::Position::BeforePath..]);
         let content_type = if self.body.content_type.is_empty() { "application/json" } else { &self.body.content_type };
         let mut request = Request::builder()
@@ -68,10 +69,10 @@ impl Question {
             request = request.header(name, value);
         }
         let request =
-            request.body(apiserver_core::outbound::body(self.body.bytes.clone())).map_err(|error| error.to_string())?;
+            request.body(apiserver_outbound::body(self.body.bytes.clone())).map_err(|error| error.to_string())?;
         let client = remote.client(cluster)?;
         let response = tokio::time::timeout(self.timeout, client.send(request)).await;
-        response.map_err(|_| "context deadline exceeded")?.map_err(|error| apiserver_core::outbound::in_words(&error))
+        response.map_err(|_| "context deadline exceeded")?.map_err(|error| apiserver_outbound::in_words(&error))
     }
 
     /// The beginning of a good response. Any other is an error.
@@ -85,7 +86,7 @@ impl Question {
         Err(match serde_json::from_slice::<Status>(&page).map(StatusError::from) {
             Ok(error) if error.code() >= 400 => error,
             // Also for a bare 404: that an object is gone, only who speaks the API can say.
-            _ => StatusError::service_unavailable(apiserver_core::outbound::complaint(code, &page)),
+            _ => StatusError::service_unavailable(apiserver_outbound::complaint(code, &page)),
         })
     }
 

@@ -1,6 +1,6 @@
 //! Asking an extension API server whether it responds.
 
-use apiserver_core::cluster::Cluster;
+use apiserver_cluster::Cluster;
 use futures::future::select_ok;
 
 use super::ask::Question;

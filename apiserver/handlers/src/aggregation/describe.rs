@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use apiserver_core::cluster::Cluster;
-use apiserver_core::registry::Extension;
+use apiserver_cluster::Cluster;
+use apiserver_registry::Extension;
 use apiserver_validation::fields::{Fields, FieldsMut};
 use bytes::Bytes;
 use keelson_objects::status::StatusError;

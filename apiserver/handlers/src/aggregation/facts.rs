@@ -1,6 +1,6 @@
 //! What the cluster's own data say of an extension API server, before anybody asks it.
 
-use apiserver_core::cluster::Cluster;
+use apiserver_cluster::Cluster;
 use apiserver_validation::fields::Fields;
 use keelson_objects::selector::label::Labels;
 use serde_json::Value;

@@ -1,6 +1,6 @@
 //! How an extension API server learns who asks: by headers, which it believes from whoever shows the front proxy's certificate.
 
-use apiserver_core::user::User;
+use apiserver_registry::user::User;
 
 pub const USER: &str = "X-Remote-User";
 pub const UID: &str = "X-Remote-Uid";

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use apiserver_core::certificates::bundle;
-use apiserver_core::cluster::Cluster;
-use apiserver_core::registry::Extension;
-use apiserver_core::request::Request;
+use apiserver_cluster::Cluster;
+use apiserver_cluster::certificates::bundle;
+use apiserver_cluster::request::Request;
+use apiserver_registry::Extension;
 use apiserver_validation::fields::{Fields, FieldsMut};
 use futures::StreamExt;
 use futures::future::select_all;

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use apiserver_core::cluster::Cluster;
-use apiserver_core::registry::Verb;
-use apiserver_core::request::Request;
+use apiserver_cluster::Cluster;
+use apiserver_cluster::request::Request;
+use apiserver_registry::Verb;
 use apiserver_validation::fields::Fields;
 use keelson_objects::status::StatusError;
 use serde_json::{Value, json};

@@ -3,9 +3,9 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use apiserver_core::cache::{Derived, Snapshot};
-use apiserver_core::cluster::Cluster;
-use apiserver_core::outbound::{Access, Client};
+use apiserver_cache::{Derived, Snapshot};
+use apiserver_cluster::Cluster;
+use apiserver_outbound::{Access, Client};
 use apiserver_validation::fields::Fields;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -77,7 +77,7 @@ impl Remote {
     /// A client that shows who this server is, so that the other believes what it says of users.
     pub fn client(&self, cluster: &Cluster) -> Result<Client, String> {
         let own = cluster.settings().proxy_client.as_ref().map(TlsFiles::load).transpose();
-        apiserver_core::reach::client(cluster, &self.access, own.map_err(|error| error.to_string())?.as_ref(), None)
+        apiserver_cluster::reach::client(cluster, &self.access, own.map_err(|error| error.to_string())?.as_ref(), None)
     }
 }
 

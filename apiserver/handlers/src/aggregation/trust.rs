@@ -1,10 +1,10 @@
 //! What extension API servers believe: the ConfigMap from which they learn the CAs of clients and of the front proxy.
 
-use apiserver_core::certificates::bundle;
-use apiserver_core::cluster::Cluster;
-use apiserver_core::registry::Verb;
-use apiserver_core::request::Request;
-use apiserver_core::settings::Trusted;
+use apiserver_cluster::Cluster;
+use apiserver_cluster::certificates::bundle;
+use apiserver_cluster::request::Request;
+use apiserver_cluster::settings::Trusted;
+use apiserver_registry::Verb;
 use apiserver_validation::fields::{Fields, FieldsMut};
 use keelson_objects::status::StatusError;
 use serde_json::{Value, json};

@@ -1,6 +1,6 @@
 //! A watch on an extension API server, for the cluster's own components.
 
-use apiserver_core::cluster::Cluster;
+use apiserver_cluster::Cluster;
 use apiserver_validation::fields::{Fields, FieldsMut};
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};

@@ -2,18 +2,17 @@
 
 use std::time::Duration;
 
-use apiserver_core::cluster::Cluster;
-use apiserver_core::outbound::Destination;
-use apiserver_core::reach;
+use apiserver_cluster::{Cluster, reach};
+use apiserver_outbound::Destination;
 use apiserver_validation::conditions::is_ready;
 use bytes::Bytes;
 use http::StatusCode;
 use http_body_util::{BodyExt as _, Limited};
-use keelson_images::protocol::{CAPABLE, CHUNK_BYTES, Route};
-use keelson_images::sites::{Node, Ready};
 use keelson_objects::status::StatusError;
 use keelson_objects::{cloud, meta};
 use keelson_process::BoxError;
+use keelson_pushed_images::protocol::{CAPABLE, CHUNK_BYTES, Route};
+use keelson_pushed_images::sites::{Node, Ready};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -76,9 +75,8 @@ async fn exchange(cluster: &Cluster, node: &str, route: &Route, body: Bytes) -> 
     let uri = Destination::Host { host: host.to_owned(), port }.uri(&route.path())?;
     let (client, request) = (
         reach::own::agent_client(cluster, node, host)?,
-        http::Request::post(uri).body(apiserver_core::outbound::body(body))?,
+        http::Request::post(uri).body(apiserver_outbound::body(body))?,
     );
-    let (head, reply) =
-        client.send(request).await.map_err(|error| apiserver_core::outbound::in_words(&error))?.into_parts();
+    let (head, reply) = client.send(request).await.map_err(|error| apiserver_outbound::in_words(&error))?.into_parts();
     Ok((head.status, Limited::new(reply, CHUNK_BYTES as usize).collect().await?.to_bytes()))
 }

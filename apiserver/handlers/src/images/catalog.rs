@@ -1,13 +1,13 @@
 //! Reads and writes the catalog's ConfigMap.
 
-use apiserver_core::cluster::Cluster;
-use apiserver_core::registry::Verb;
-use apiserver_core::request::Request;
+use apiserver_cluster::Cluster;
+use apiserver_cluster::request::Request;
+use apiserver_registry::Verb;
 use apiserver_validation::fields::Fields;
-use keelson_images::catalog::{KEY, NAME, NAMESPACE};
-use keelson_images::{Catalog, Scope};
 use keelson_objects::meta;
 use keelson_objects::status::StatusError;
+use keelson_pushed_images::catalog::{KEY, NAME, NAMESPACE};
+use keelson_pushed_images::{Catalog, Scope};
 use serde_json::{Value, json};
 
 const RESOURCE: &str = "configmaps";

@@ -3,14 +3,14 @@
 use std::collections::{HashMap, HashSet};
 use std::time::{Duration, Instant};
 
-use apiserver_core::cluster::Cluster;
+use apiserver_cluster::Cluster;
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _, stream};
-use keelson_images::catalog::Content;
-use keelson_images::protocol::{Hold, Route};
-use keelson_images::sites::Ready;
-use keelson_images::{Catalog, Image, placement};
 use keelson_objects::status::StatusError;
+use keelson_pushed_images::catalog::Content;
+use keelson_pushed_images::protocol::{Hold, Route};
+use keelson_pushed_images::sites::Ready;
+use keelson_pushed_images::{Catalog, Image, placement};
 
 use super::agents::{self, LONG_TIMEOUT, MAX_CANDIDATES, SHORT_TIMEOUT};
 use super::catalog;

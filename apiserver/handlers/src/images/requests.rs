@@ -1,14 +1,14 @@
 //! The requests of `keelson images`. A push is one `Begin`, a `Write` for each chunk of the missing blobs, and one `Commit`.
 
-use apiserver_core::caller::{Caller, Parameters};
-use apiserver_core::cluster::Cluster;
-use apiserver_core::request_info::RequestInfo;
+use apiserver_auth::request_info::RequestInfo;
+use apiserver_cluster::Cluster;
+use apiserver_cluster::caller::{Caller, Parameters};
 use bytes::Bytes;
 use futures::future::LocalBoxFuture;
-use keelson_images::catalog::Content;
-use keelson_images::protocol::{Destination, Hold, Route};
-use keelson_images::{Blob, Catalog, Digest, Image, Scope, placement, pushed_name};
 use keelson_objects::status::{GroupResource, StatusError};
+use keelson_pushed_images::catalog::Content;
+use keelson_pushed_images::protocol::{Destination, Hold, Route};
+use keelson_pushed_images::{Blob, Catalog, Digest, Image, Scope, placement, pushed_name};
 use serde_json::json;
 
 use super::agents::{self, LONG_TIMEOUT, MAX_CANDIDATES, SHORT_TIMEOUT};

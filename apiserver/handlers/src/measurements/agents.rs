@@ -4,12 +4,12 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use apiserver_core::cluster::Cluster;
+use apiserver_cluster::Cluster;
 use futures::{StreamExt, stream};
 use jiff::Timestamp;
+use keelson_grpc::node::node_client::NodeClient;
+use keelson_grpc::node::{MeasureRequest, Measurement};
 use keelson_objects::status::StatusError;
-use keelson_wire::node::node_client::NodeClient;
-use keelson_wire::node::{MeasureRequest, Measurement};
 use tokio::sync::Mutex;
 use tonic::transport::Channel;
 
@@ -66,7 +66,7 @@ impl Agents {
                 return Ok(reading);
             }
             Some(old) => old.client,
-            None => apiserver_core::reach::agents::agent(cluster, node).await?,
+            None => apiserver_cluster::reach::agents::agent(cluster, node).await?,
         };
         let response =
             client.measure(MeasureRequest {}).await.map_err(|status| StatusError::internal(status.message()))?;

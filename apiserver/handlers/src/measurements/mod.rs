@@ -8,18 +8,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use agents::{Agents, Reading};
-use apiserver_core::cache::{Entry, Listing, Selection, decode};
-use apiserver_core::cluster::Cluster;
-use apiserver_core::handler::Exchange;
-use apiserver_core::registry::{Kind, Verb};
-use apiserver_core::request::{Content, Reply, Request};
+use apiserver_cache::{Entry, Listing, Selection, decode};
+use apiserver_cluster::Cluster;
+use apiserver_cluster::handler::Exchange;
+use apiserver_cluster::request::{Content, Reply, Request};
+use apiserver_registry::{Kind, Verb};
 use apiserver_validation::fields::Fields;
 use async_trait::async_trait;
 use bytes::Bytes;
 use keelson_formats::quantity::{Format, Quantity};
+use keelson_grpc::node::{Usage, measurement};
 use keelson_objects::status::StatusError;
 use keelson_objects::time;
-use keelson_wire::node::{Usage, measurement};
 use serde_json::{Value, json};
 
 pub(crate) const GROUP: &str = "metrics.k8s.io";
@@ -129,7 +129,7 @@ fn amounts(usage: &Usage) -> Value {
 #[cfg(test)]
 mod tests {
     use jiff::Timestamp;
-    use keelson_wire::node::Measurement;
+    use keelson_grpc::node::Measurement;
 
     use super::*;
 

@@ -1,7 +1,7 @@
 //! A request's body on its way to the next server. It is read on the thread of its connection.
 
-use apiserver_core::connection::Payload;
-use apiserver_core::outbound::Body;
+use apiserver_cluster::connection::Payload;
+use apiserver_outbound::Body;
 use futures::StreamExt;
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;

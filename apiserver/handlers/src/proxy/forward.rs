@@ -1,9 +1,9 @@
 //! One request handed on, and its response handed back.
 
-use apiserver_core::connection::{HttpRequest, Payload};
-use apiserver_core::outbound::{Client, Destination};
-use apiserver_core::response;
-use apiserver_core::response::{Body, Build, Response};
+use apiserver_cluster::connection::{HttpRequest, Payload};
+use apiserver_cluster::response;
+use apiserver_cluster::response::{Body, Build, Response};
+use apiserver_outbound::{Client, Destination};
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use http::{HeaderValue, Method, Request, StatusCode, header};
@@ -57,7 +57,7 @@ pub async fn forward(http: &HttpRequest, payload: Payload, target: Target) -> Re
     let mut rest = Some(payload);
     let body = match rest.take_if(|_| http.has_body && !is_upgrade) {
         Some(payload) => body::onward(payload),
-        None => apiserver_core::outbound::body(Bytes::new()),
+        None => apiserver_outbound::body(Bytes::new()),
     };
     let uri = target.destination.uri(&target.path).map_err(|error| StatusError::bad_request(error.to_string()))?;
     let mut request = Request::new(body);
@@ -65,7 +65,7 @@ pub async fn forward(http: &HttpRequest, payload: Payload, target: Target) -> Re
     let response = target.client.send(request).await.map_err(|error| {
         StatusError::service_unavailable(format!(
             "error trying to reach service: {}",
-            apiserver_core::outbound::in_words(&error)
+            apiserver_outbound::in_words(&error)
         ))
     })?;
     if response.status() == StatusCode::SWITCHING_PROTOCOLS {

@@ -1,13 +1,12 @@
 //! The `proxy` subresource of Services, pods and nodes: `…/services/https:web:443/proxy/a/path`.
 
-use apiserver_core::cluster::Cluster;
-use apiserver_core::connection::{HttpRequest, Payload};
-use apiserver_core::handler::Connect;
-use apiserver_core::outbound::{Access, Client, Destination};
-use apiserver_core::reach::is_proxyable;
-use apiserver_core::request::Request;
-use apiserver_core::response;
-use apiserver_core::response::{Build, Response};
+use apiserver_cluster::connection::{HttpRequest, Payload};
+use apiserver_cluster::handler::Connect;
+use apiserver_cluster::reach::is_proxyable;
+use apiserver_cluster::request::Request;
+use apiserver_cluster::response::{Build, Response};
+use apiserver_cluster::{Cluster, response};
+use apiserver_outbound::{Access, Client, Destination};
 use apiserver_validation::fields::Fields;
 use async_trait::async_trait;
 use http::{StatusCode, header};
@@ -55,7 +54,8 @@ impl Connect for OfService {
     ) -> Result<Response, StatusError> {
         let invalid = || StatusError::bad_request(format!("invalid service request {:?}", request.name));
         let asked = Asked::of(&request.name).ok_or_else(invalid)?;
-        let port = apiserver_core::reach::pod_of_service(cluster, &request.namespace, asked.name, asked.port).await?;
+        let port =
+            apiserver_cluster::reach::pod_of_service(cluster, &request.namespace, asked.name, asked.port).await?;
         pass(cluster, &request, &http, payload, port, asked.is_secure).await
     }
 }
@@ -96,7 +96,7 @@ impl Connect for OfNode {
         let entry = cluster.find("", "nodes", "", asked.name).await?;
         let node =
             entry.ok_or_else(|| StatusError::not_found(&GroupResource::new("", "nodes"), asked.name))?.value()?;
-        let (host, agent) = apiserver_core::reach::agents::agent_address(&node).ok_or_else(|| {
+        let (host, agent) = apiserver_cluster::reach::agents::agent_address(&node).ok_or_else(|| {
             StatusError::internal(format!("no preferred addresses found; known addresses of node {}: []", asked.name))
         })?;
         let port = match asked.port {
@@ -112,7 +112,7 @@ impl Connect for OfNode {
             return pass(cluster, &request, &http, payload, destination, asked.is_secure).await;
         }
         let client =
-            apiserver_core::reach::own::agent_client(cluster, asked.name, host).map_err(StatusError::internal)?;
+            apiserver_cluster::reach::own::agent_client(cluster, asked.name, host).map_err(StatusError::internal)?;
         let destination = Destination::Host { host: host.to_owned(), port };
         pass_with(client, cluster, &request, &http, payload, destination).await
     }
@@ -135,7 +135,7 @@ async fn pass(
     // Whoever may use the proxy says whom to believe; upstream does not ask for certificates either.
     let trust = Trust { ca: Vec::new(), anybody: true };
     let access = if is_secure { Access { server_name: "proxied.invalid".to_owned(), trust } } else { Access::PLAIN };
-    let client = apiserver_core::reach::client(cluster, &access, None, None).map_err(StatusError::internal)?;
+    let client = apiserver_cluster::reach::client(cluster, &access, None, None).map_err(StatusError::internal)?;
     pass_with(client, cluster, request, http, payload, destination).await
 }
 

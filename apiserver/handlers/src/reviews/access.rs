@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use apiserver_core::authorization::{Outcome, Verdict};
-use apiserver_core::cluster::Cluster;
-use apiserver_core::handler::Exchange;
-use apiserver_core::request::{Reply, Request};
-use apiserver_core::request_info::RequestInfo;
-use apiserver_core::user::User;
+use apiserver_auth::authorization::{Outcome, Verdict};
+use apiserver_auth::request_info::RequestInfo;
+use apiserver_cluster::Cluster;
+use apiserver_cluster::handler::Exchange;
+use apiserver_cluster::request::{Reply, Request};
+use apiserver_registry::user::User;
 use apiserver_validation::fields::{Fields, FieldsMut};
 use apiserver_validation::{Errors, Path};
 use async_trait::async_trait;

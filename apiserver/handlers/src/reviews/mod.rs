@@ -8,8 +8,8 @@ mod token;
 mod user;
 
 use access::{ReviewAccess, Whose};
-use apiserver_core::handler::{Exchange, Route};
-use apiserver_core::request::{Reply, Request};
+use apiserver_cluster::handler::{Exchange, Route};
+use apiserver_cluster::request::{Reply, Request};
 use keelson_objects::field::FieldError;
 use keelson_objects::status::StatusError;
 use serde_json::Value;

@@ -3,9 +3,9 @@
 //! An agent verifies a client certificate itself, and then sends a SubjectAccessReview with only the certificate's name and
 //! groups. That does not say which of the name's certificates it saw, so all are denied while one is revoked.
 
-use apiserver_core::cluster::Cluster;
-use apiserver_core::handler::Exchange;
-use apiserver_core::request::{Reply, Request};
+use apiserver_cluster::Cluster;
+use apiserver_cluster::handler::Exchange;
+use apiserver_cluster::request::{Reply, Request};
 use apiserver_validation::fields::Fields;
 use async_trait::async_trait;
 use keelson_objects::status::StatusError;

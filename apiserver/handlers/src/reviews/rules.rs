@@ -1,9 +1,9 @@
 //! SelfSubjectRulesReview: what may I do in this namespace? (`kubectl auth can-i --list`)
 
-use apiserver_core::authorization::Rule;
-use apiserver_core::cluster::Cluster;
-use apiserver_core::handler::Exchange;
-use apiserver_core::request::{Reply, Request};
+use apiserver_auth::authorization::Rule;
+use apiserver_cluster::Cluster;
+use apiserver_cluster::handler::Exchange;
+use apiserver_cluster::request::{Reply, Request};
 use apiserver_validation::fields::Fields;
 use async_trait::async_trait;
 use keelson_objects::status::StatusError;

@@ -1,8 +1,8 @@
 //! TokenReview: whose token is this? Webhooks and other servers ask it of tokens that they were shown.
 
-use apiserver_core::cluster::Cluster;
-use apiserver_core::handler::Exchange;
-use apiserver_core::request::{Reply, Request};
+use apiserver_cluster::Cluster;
+use apiserver_cluster::handler::Exchange;
+use apiserver_cluster::request::{Reply, Request};
 use apiserver_validation::fields::Fields;
 use async_trait::async_trait;
 use keelson_objects::status::StatusError;

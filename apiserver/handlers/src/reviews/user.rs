@@ -1,9 +1,9 @@
 //! SelfSubjectReview: who am I? (`kubectl auth whoami`)
 
-use apiserver_core::cluster::Cluster;
-use apiserver_core::handler::Exchange;
-use apiserver_core::request::{Reply, Request};
-use apiserver_core::user::User;
+use apiserver_cluster::Cluster;
+use apiserver_cluster::handler::Exchange;
+use apiserver_cluster::request::{Reply, Request};
+use apiserver_registry::user::User;
 use async_trait::async_trait;
 use keelson_objects::status::StatusError;
 use serde_json::{Map, Value, json};

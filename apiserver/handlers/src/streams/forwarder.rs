@@ -3,9 +3,9 @@
 use std::collections::HashMap;
 
 use bytes::Bytes;
-use keelson_wire::node::PortForwardOutput;
-use keelson_wire::node::port_forward_input::{Input, Open};
-use keelson_wire::node::port_forward_output::Output;
+use keelson_grpc::node::PortForwardOutput;
+use keelson_grpc::node::port_forward_input::{Input, Open};
+use keelson_grpc::node::port_forward_output::Output;
 
 use super::spdy::{self, Frame, PROTOCOL_ERROR, REFUSED};
 

@@ -1,12 +1,11 @@
 //! pods/log: a container's output as plain text, on request as it comes, and over a WebSocket for who asks for one.
 
-use apiserver_core::cluster::Cluster;
-use apiserver_core::connection::{HttpRequest, Payload};
-use apiserver_core::handler::Connect;
-use apiserver_core::reach::agents;
-use apiserver_core::request::Request;
-use apiserver_core::response;
-use apiserver_core::response::{Build, Response};
+use apiserver_cluster::connection::{HttpRequest, Payload};
+use apiserver_cluster::handler::Connect;
+use apiserver_cluster::reach::agents;
+use apiserver_cluster::request::Request;
+use apiserver_cluster::response::{Build, Response};
+use apiserver_cluster::{Cluster, response};
 use apiserver_validation::fields::Fields;
 use apiserver_validation::{Errors, Path};
 use async_trait::async_trait;
@@ -15,8 +14,8 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
 use http::StatusCode;
+use keelson_grpc::node::{LogChunk, LogsRequest};
 use keelson_objects::status::StatusError;
-use keelson_wire::node::{LogChunk, LogsRequest};
 
 use super::messages::Content;
 use super::query::Query;

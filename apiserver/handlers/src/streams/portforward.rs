@@ -5,20 +5,20 @@
 
 use std::collections::VecDeque;
 
-use apiserver_core::cluster::Cluster;
-use apiserver_core::connection::{HttpRequest, Payload};
-use apiserver_core::handler::Connect;
-use apiserver_core::reach::agents;
-use apiserver_core::request::Request;
-use apiserver_core::response::Response;
+use apiserver_cluster::Cluster;
+use apiserver_cluster::connection::{HttpRequest, Payload};
+use apiserver_cluster::handler::Connect;
+use apiserver_cluster::reach::agents;
+use apiserver_cluster::request::Request;
+use apiserver_cluster::response::Response;
 use apiserver_validation::fields::Fields;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::LocalBoxStream;
 use futures::{StreamExt, TryStreamExt};
+use keelson_grpc::node::port_forward_input::Input;
+use keelson_grpc::node::{PortForwardInput, PortForwardOutput, PortForwardStart};
 use keelson_objects::status::StatusError;
-use keelson_wire::node::port_forward_input::Input;
-use keelson_wire::node::{PortForwardInput, PortForwardOutput, PortForwardStart};
 use serde_json::json;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;

@@ -2,22 +2,22 @@
 
 use std::time::Duration;
 
-use apiserver_core::cluster::Cluster;
-use apiserver_core::connection::{HttpRequest, Payload};
-use apiserver_core::handler::Connect;
-use apiserver_core::reach::agents;
-use apiserver_core::request::Request;
-use apiserver_core::response::Response;
+use apiserver_cluster::Cluster;
+use apiserver_cluster::connection::{HttpRequest, Payload};
+use apiserver_cluster::handler::Connect;
+use apiserver_cluster::reach::agents;
+use apiserver_cluster::request::Request;
+use apiserver_cluster::response::Response;
 use apiserver_validation::fields::Fields;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::{self, LocalBoxStream};
 use futures::{StreamExt, TryStreamExt, future};
+use keelson_grpc::node::exec_input::Input;
+use keelson_grpc::node::exec_output::Output;
+use keelson_grpc::node::node_client::NodeClient;
+use keelson_grpc::node::{ExecInput, ExecOutput, ExecStart};
 use keelson_objects::status::StatusError;
-use keelson_wire::node::exec_input::Input;
-use keelson_wire::node::exec_output::Output;
-use keelson_wire::node::node_client::NodeClient;
-use keelson_wire::node::{ExecInput, ExecOutput, ExecStart};
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;

@@ -7,9 +7,9 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use keelson_grpc::node::TerminalSize;
+use keelson_grpc::node::exec_input::Input;
 use keelson_objects::status::StatusError;
-use keelson_wire::node::TerminalSize;
-use keelson_wire::node::exec_input::Input;
 use serde_json::{Value, json};
 
 use super::link::{Gone, Link};

@@ -1,7 +1,7 @@
 //! The pod that a stream is with, and where its node's agent listens.
 
-use apiserver_core::cluster::Cluster;
-use apiserver_core::request::Request;
+use apiserver_cluster::Cluster;
+use apiserver_cluster::request::Request;
 use apiserver_validation::fields::is_empty;
 use keelson_objects::status::{GroupResource, StatusError};
 use serde_json::Value;

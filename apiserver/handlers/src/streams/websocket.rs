@@ -1,8 +1,8 @@
 //! WebSocket handshakes with Kubernetes' subprotocols.
 
-use apiserver_core::connection::{HttpRequest, Payload};
-use apiserver_core::response;
-use apiserver_core::response::{Build, Response};
+use apiserver_cluster::connection::{HttpRequest, Payload};
+use apiserver_cluster::response;
+use apiserver_cluster::response::{Build, Response};
 use async_trait::async_trait;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

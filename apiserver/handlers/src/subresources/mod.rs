@@ -4,7 +4,7 @@ pub mod binding;
 pub mod eviction;
 pub mod token;
 
-use apiserver_core::request::Reply;
+use apiserver_cluster::request::Reply;
 use keelson_objects::status::Status;
 
 /// 201 with a Status: what was asked is done, and there is nothing to show.

@@ -1,10 +1,10 @@
 //! serviceaccounts/token: TokenRequest (KEP-1205), a token for an account that ends by itself, or with the pod, secret
 //! or node that it is bound to.
 
-use apiserver_core::authentication::requester::{CLAIM, Requester};
-use apiserver_core::cluster::Cluster;
-use apiserver_core::handler::Exchange;
-use apiserver_core::request::{Reply, Request};
+use apiserver_auth::authentication::requester::{CLAIM, Requester};
+use apiserver_cluster::Cluster;
+use apiserver_cluster::handler::Exchange;
+use apiserver_cluster::request::{Reply, Request};
 use apiserver_validation::fields::{Fields, FieldsMut};
 use apiserver_validation::{Errors, Path};
 use async_trait::async_trait;

@@ -1,9 +1,9 @@
 //! A default must be what an object could have there.
 
 use apiserver_expressions::rules::evaluate_default;
+use apiserver_schema::structural::Schema;
 use apiserver_validation::fields::Fields;
 use apiserver_validation::{Errors, Path};
-use keelson_objects::structural::Schema;
 use serde_json::Value;
 
 /// `schema` is structural.

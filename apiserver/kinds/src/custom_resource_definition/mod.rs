@@ -10,13 +10,14 @@ mod structural;
 mod tests;
 mod version;
 
-use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy, Subresource};
-use apiserver_core::tables::cells;
+use apiserver_registry::tables::cells;
+use apiserver_registry::{Cell, Column, Context, Kind, Strategy, Subresource};
+use apiserver_schema::structural as model;
 pub use apiserver_validation::conditions::condition;
 use apiserver_validation::fields::{Fields, FieldsMut};
 use apiserver_validation::{Errors, Path};
 use keelson_objects::field::FieldError;
-use keelson_objects::{meta, structural as model};
+use keelson_objects::meta;
 use serde_json::{Value, json};
 
 pub const GROUP: &str = "apiextensions.k8s.io";

@@ -109,7 +109,7 @@ fn walk(schema: &Value, path: &Path, around: Around<'_>, errors: &mut Errors) {
     let is_whole = around.is_root || schema.flag("x-kubernetes-embedded-resource") == Some(true);
     for (name, property) in schema.map("properties").into_iter().flatten() {
         let mut below = below;
-        if is_whole && keelson_objects::structural::METADATA.contains(&name.as_str()) {
+        if is_whole && apiserver_schema::structural::METADATA.contains(&name.as_str()) {
             below.in_metadata = true;
             below.no_defaults = if around.is_root { Some(("in top-level ", name)) } else { below.no_defaults };
         }

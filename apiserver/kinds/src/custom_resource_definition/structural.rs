@@ -1,8 +1,8 @@
 //! Whether a schema is structural: every value has one place where its type is said, and all else only validates values (KEP-1111).
 
+use apiserver_schema::go_regex;
 use apiserver_validation::fields::Fields;
 use apiserver_validation::{Errors, Path};
-use keelson_objects::go_regex;
 use serde_json::{Value, json};
 
 use super::schema::LISTS;

@@ -1,8 +1,8 @@
 //! Rules of what a version brings beside its schema: subresources, columns, selectable fields and a warning.
 
+use apiserver_schema::structural::{Additional, Schema, Type};
 use apiserver_validation::fields::Fields;
 use apiserver_validation::{Errors, Path};
-use keelson_objects::structural::{Additional, Schema, Type};
 use serde_json::Value;
 
 type Check = fn(&Value, &Path, &mut Errors);

@@ -1,6 +1,6 @@
 //! What it goes by: metrics, each from a source of its own type.
 
-use apiserver_core::tables::cells;
+use apiserver_registry::tables::cells;
 use apiserver_validation::fields::Fields;
 use apiserver_validation::{Errors, Path, names, quantity_of, references};
 use serde_json::Value;

@@ -1,7 +1,7 @@
 //! What `kubectl get jobs` shows.
 
-use apiserver_core::registry::{Cell, Column};
-use apiserver_core::tables::cells;
+use apiserver_registry::tables::cells;
+use apiserver_registry::{Cell, Column};
 use apiserver_validation::fields::Fields;
 use serde_json::Value;
 

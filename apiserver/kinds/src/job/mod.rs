@@ -9,7 +9,7 @@ mod status;
 mod success_policy;
 mod update;
 
-use apiserver_core::registry::{Context, DeleteOptions, Kind, Strategy, Subresource};
+use apiserver_registry::{Context, DeleteOptions, Kind, Strategy, Subresource};
 use apiserver_validation::fields::{Fields, FieldsMut};
 use apiserver_validation::{Errors, Path, names};
 use keelson_objects::field::FieldError;

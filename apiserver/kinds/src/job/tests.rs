@@ -1,8 +1,8 @@
 use super::*;
 
 fn completed(mut job: Value) -> Value {
-    let schema = keelson_objects::schema::builtin().kind("batch", "v1", "Job").expect("a kind");
-    keelson_objects::schema::default(&mut job, schema);
+    let schema = apiserver_schema::builtin().kind("batch", "v1", "Job").expect("a kind");
+    apiserver_schema::default(&mut job, schema);
     JobStrategy.default(&mut job);
     job
 }

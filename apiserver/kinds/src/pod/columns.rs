@@ -1,7 +1,7 @@
 //! What `kubectl get pods` shows: above all one word for what a pod is doing.
 
-use apiserver_core::registry::{Cell, Column};
-use apiserver_core::tables::{age, cells};
+use apiserver_registry::tables::{age, cells};
+use apiserver_registry::{Cell, Column};
 use apiserver_validation::fields::Fields;
 use serde_json::Value;
 

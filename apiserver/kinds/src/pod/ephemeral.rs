@@ -1,7 +1,7 @@
 //! pods/ephemeralcontainers: containers that somebody adds to a running pod to look for a fault in it. None is changed or taken
 //! away again.
 
-use apiserver_core::registry::{Context, Variant};
+use apiserver_registry::{Context, Variant};
 use apiserver_validation::fields::{Fields, FieldsMut, same};
 use apiserver_validation::{Errors, Path};
 use keelson_objects::field::FieldError;

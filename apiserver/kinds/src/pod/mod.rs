@@ -29,7 +29,7 @@ pub mod warnings;
 #[cfg(test)]
 mod tests;
 
-use apiserver_core::registry::{Kind, Subresource, Verb};
+use apiserver_registry::{Kind, Subresource, Verb};
 use apiserver_validation::fields::Fields;
 pub use apiserver_validation::pods::qos;
 

@@ -1,6 +1,6 @@
 //! pods/resize: what a running pod and its containers ask for changes, and nothing else (KEP-1287).
 
-use apiserver_core::registry::{Context, Variant};
+use apiserver_registry::{Context, Variant};
 use apiserver_validation::fields::{Fields, FieldsMut, same};
 use apiserver_validation::{Errors, Path};
 use keelson_objects::field::FieldError;

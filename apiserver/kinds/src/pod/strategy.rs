@@ -1,6 +1,6 @@
 //! What is special about writing a Pod.
 
-use apiserver_core::registry::{Context, DeleteOptions, Strategy, Termination};
+use apiserver_registry::{Context, DeleteOptions, Strategy, Termination};
 use apiserver_validation::fields::{Fields, FieldsMut};
 use apiserver_validation::{Errors, Path};
 use keelson_objects::field::FieldError;

@@ -227,8 +227,8 @@ fn update_errors(change: fn(&mut Value)) -> Vec<String> {
     let mut new = old.clone();
     change(&mut new["spec"]);
     // As the pipeline does.
-    let schema = keelson_objects::schema::builtin().kind("", "v1", "Pod").expect("a built-in kind");
-    keelson_objects::schema::respell(&mut old, &new, schema);
+    let schema = apiserver_schema::builtin().kind("", "v1", "Pod").expect("a built-in kind");
+    apiserver_schema::respell(&mut old, &new, schema);
     let mut errors = Errors::new();
     update::validate_spec(&new, &old, &mut errors);
     texts(errors)
@@ -274,7 +274,7 @@ fn an_ended_container_does_not_come_back() {
 
 #[test]
 fn grace_ends_where_nothing_runs() {
-    use apiserver_core::registry::{DeleteOptions, Strategy, Termination};
+    use apiserver_registry::{DeleteOptions, Strategy, Termination};
 
     use super::strategy::PodStrategy;
     let seconds = |pod: &Value, asked: Option<i64>| {

@@ -2,10 +2,10 @@
 
 mod x509;
 
-use apiserver_core::certificates::GROUP;
-use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy, Subresource};
-use apiserver_core::tables::age::epoch_seconds;
-use apiserver_core::tables::cells;
+use apiserver_cluster::certificates::GROUP;
+use apiserver_registry::tables::age::epoch_seconds;
+use apiserver_registry::tables::cells;
+use apiserver_registry::{Cell, Column, Context, Kind, Strategy, Subresource};
 use apiserver_validation::fields::{Fields, FieldsMut, same};
 use apiserver_validation::{Errors, Path, conditions, names};
 use base64::Engine;

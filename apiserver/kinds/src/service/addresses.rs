@@ -5,7 +5,7 @@
 
 use std::net::IpAddr;
 
-use apiserver_core::registry::ClusterView;
+use apiserver_registry::ClusterView;
 use apiserver_validation::fields::Fields;
 use ipnet::IpNet;
 use rand::RngExt;

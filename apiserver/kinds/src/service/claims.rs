@@ -8,7 +8,7 @@ use std::cell::LazyCell;
 use std::collections::HashSet;
 use std::net::IpAddr;
 
-use apiserver_core::registry::Context;
+use apiserver_registry::Context;
 use apiserver_storage::ExtraOperation;
 use apiserver_validation::fields::{Fields, FieldsMut};
 use apiserver_validation::{Errors, Path};

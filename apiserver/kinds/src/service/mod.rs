@@ -12,7 +12,7 @@ mod rules;
 mod update;
 mod warnings;
 
-use apiserver_core::registry::{Context, Kind, Strategy, Subresource, Verb};
+use apiserver_registry::{Context, Kind, Strategy, Subresource, Verb};
 use apiserver_storage::ExtraOperation;
 use apiserver_validation::fields::{Fields, FieldsMut};
 use apiserver_validation::{Errors, names};

@@ -1,7 +1,7 @@
 //! Which port on every node a service gets.
 
-use apiserver_core::port_range::PortRange;
-pub use apiserver_core::port_range::{FIRST, LAST};
+use apiserver_registry::port_range::PortRange;
+pub use apiserver_registry::port_range::{FIRST, LAST};
 use rand::RngExt;
 use serde_json::{Value, json};
 

@@ -4,8 +4,8 @@ mod type_checking;
 
 use std::collections::HashSet;
 
-use apiserver_core::registry::{Cell, Column, Context, Kind, Strategy, Subresource};
 use apiserver_expressions::{Compiler, Names};
+use apiserver_registry::{Cell, Column, Context, Kind, Strategy, Subresource};
 use apiserver_validation::fields::{Fields, FieldsMut, same};
 use apiserver_validation::{Errors, Path, names};
 use keelson_cel::Type;

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use apiserver_core::registry::{Kind, Registry};
 use apiserver_expressions::{Compiler, Names, Variables, schema_of};
+use apiserver_registry::{Kind, Registry};
 use apiserver_validation::fields::Fields;
 use keelson_objects::meta;
 use serde_json::{Value, json};

@@ -1,7 +1,7 @@
 //! From JSON to the encoding that a client asked for.
 
+use apiserver_schema::protobuf;
 use bytes::{BufMut, Bytes, BytesMut};
-use keelson_objects::protobuf;
 use keelson_objects::status::StatusError;
 use serde_json::Value;
 
@@ -41,7 +41,7 @@ pub(crate) fn watch_frame(kind: &str, object: &Value, encoding: Encoding) -> Res
     match encoding {
         Encoding::Json | Encoding::Yaml => {
             let object = serde_json::to_vec(object).map_err(StatusError::internal)?;
-            Ok(apiserver_core::cache::frame(kind, &object))
+            Ok(apiserver_cache::frame(kind, &object))
         }
         Encoding::Protobuf => Ok(protobuf_frame(kind, &value_document(object, encoding, false)?)),
     }

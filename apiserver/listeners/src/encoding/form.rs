@@ -1,6 +1,6 @@
 //! The form in which a client wants a response, and the sending of an encoded body in that form.
 
-use apiserver_core::registry::IncludeObject;
+use apiserver_registry::IncludeObject;
 use bytes::Bytes;
 use futures::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use http::header;

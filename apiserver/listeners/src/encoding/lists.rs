@@ -5,15 +5,16 @@
 
 use std::sync::Arc;
 
-use apiserver_core::cache::Listing;
-use apiserver_core::tables::{Projection, Table};
-use apiserver_core::turns::Turns;
-use apiserver_core::user::User;
+use apiserver_cache::Listing;
+use apiserver_cluster::turns::Turns;
+use apiserver_registry::tables::{Projection, Table};
+use apiserver_registry::user::User;
+use apiserver_schema::protobuf;
 use bytes::Bytes;
 use futures::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use http::response::Builder;
 use keelson_objects::status::StatusError;
-use keelson_objects::{protobuf, time};
+use keelson_objects::time;
 use serde_json::Value;
 
 use super::accept::{Encoding, View};
@@ -199,8 +200,8 @@ impl List {
 
 #[cfg(test)]
 mod tests {
-    use apiserver_core::cache::decode;
-    use apiserver_core::registry::Kind;
+    use apiserver_cache::decode;
+    use apiserver_registry::Kind;
     use serde_json::json;
 
     use super::super::accept::Accepted;

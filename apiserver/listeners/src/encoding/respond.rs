@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use apiserver_core::cache::Listing;
-use apiserver_core::registry::Kind;
-use apiserver_core::request::{Content, Reply};
-use apiserver_core::user::User;
+use apiserver_cache::Listing;
+use apiserver_cluster::request::{Content, Reply};
+use apiserver_registry::Kind;
+use apiserver_registry::user::User;
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use http::response::Builder;

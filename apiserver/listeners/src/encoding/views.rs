@@ -2,10 +2,9 @@
 
 use std::sync::LazyLock;
 
-use apiserver_core::cache::Listing;
-use apiserver_core::registry::{Cell, Column, IncludeObject, Kind};
-use apiserver_core::tables;
-use apiserver_core::tables::{Projection, Table, cells};
+use apiserver_cache::Listing;
+use apiserver_registry::tables::{Projection, Table, cells};
+use apiserver_registry::{Cell, Column, IncludeObject, Kind, tables};
 use keelson_objects::status::StatusError;
 use keelson_objects::time;
 use serde_json::{Value, json};

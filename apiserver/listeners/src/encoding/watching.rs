@@ -4,9 +4,9 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::task::{Poll, Waker};
 
-use apiserver_core::cache::{Listener, Listening, Step, Timer, WatchItem, WatchStream};
-use apiserver_core::registry::IncludeObject;
+use apiserver_cache::{Listener, Listening, Step, Timer, WatchItem, WatchStream};
 use apiserver_handlers::streams::websocket;
+use apiserver_registry::IncludeObject;
 use bytes::{Bytes, BytesMut};
 use futures::future::Either;
 use futures::{Stream, StreamExt, stream};

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use apiserver_core::cache::Snapshot;
-use apiserver_core::request_info::RequestInfo;
-use apiserver_core::user::User;
+use apiserver_auth::request_info::RequestInfo;
+use apiserver_cache::Snapshot;
+use apiserver_registry::user::User;
 use http::header::HeaderValue;
 use keelson_objects::meta;
 use serde::Deserialize;

@@ -1,7 +1,7 @@
 //! Which requests a FlowSchema is about (`k8s.io/apiserver/pkg/util/flowcontrol/rule.go`).
 
-use apiserver_core::request_info::RequestInfo;
-use apiserver_core::user::User;
+use apiserver_auth::request_info::RequestInfo;
+use apiserver_registry::user::User;
 use serde::Deserialize;
 
 #[derive(Debug, Default, Deserialize)]
@@ -119,7 +119,7 @@ impl PathRule {
 
 #[cfg(test)]
 mod tests {
-    use apiserver_core::defaults::flow_control::SCHEMAS;
+    use apiserver_registry::defaults::flow_control::SCHEMAS;
 
     use super::*;
 

@@ -18,11 +18,11 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
 
-use apiserver_core::cluster::Cluster;
-use apiserver_core::defaults::flow_control as defaults;
-use apiserver_core::registry::Kind;
-use apiserver_core::request_info::RequestInfo;
-use apiserver_core::user::User;
+use apiserver_auth::request_info::RequestInfo;
+use apiserver_cluster::Cluster;
+use apiserver_registry::Kind;
+use apiserver_registry::defaults::flow_control as defaults;
+use apiserver_registry::user::User;
 use arc_swap::ArcSwap;
 use configuration::Configuration;
 pub(crate) use configuration::Schema;

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use apiserver_core::cluster::Cluster;
-use apiserver_core::registry::{Kind, Verb};
-use apiserver_core::request::{Body, Request};
+use apiserver_cluster::Cluster;
+use apiserver_cluster::request::{Body, Request};
+use apiserver_registry::{Kind, Verb};
 use apiserver_validation::fields::{Fields, FieldsMut, same};
 use keelson_objects::status::StatusError;
 use keelson_objects::{meta, time};

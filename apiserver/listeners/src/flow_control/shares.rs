@@ -60,7 +60,7 @@ pub(super) fn borrow(levels: &[(Share, u32)]) -> Vec<u32> {
 
 #[cfg(test)]
 mod tests {
-    use apiserver_core::defaults::flow_control::LEVELS;
+    use apiserver_registry::defaults::flow_control::LEVELS;
 
     use super::*;
 

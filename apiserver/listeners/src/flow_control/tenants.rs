@@ -8,8 +8,8 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
-pub(super) use apiserver_core::turns::tenant_of;
-use apiserver_core::user::User;
+pub(super) use apiserver_cluster::turns::tenant_of;
+use apiserver_registry::user::User;
 use keelson_objects::status::StatusError;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 

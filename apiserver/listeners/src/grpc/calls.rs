@@ -5,26 +5,25 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
-use apiserver_core::audit::Origin;
-use apiserver_core::cache::{Listing, WatchItem, WatchStream};
-use apiserver_core::pipeline::BODY_LIMIT;
-use apiserver_core::query::Options;
-use apiserver_core::registry::{Derived, Verb};
-use apiserver_core::request::{Body, Content, LeaderGuard, Reply, Request};
-use apiserver_core::request_info::{RequestInfo, Target};
-use apiserver_core::user::User;
-use apiserver_core::yielding;
+use apiserver_auth::audit::Origin;
+use apiserver_auth::request_info::{RequestInfo, Target};
+use apiserver_cache::query::Options;
+use apiserver_cache::{Listing, WatchItem, WatchStream, yielding};
+use apiserver_cluster::request::{Body, Content, LeaderGuard, Reply, Request};
 use apiserver_explain::advisers;
 use apiserver_handlers::aggregation::{Remote, Remotes};
+use apiserver_pipeline::BODY_LIMIT;
+use apiserver_registry::user::User;
+use apiserver_registry::{Derived, Verb};
 use bytes::Bytes;
 use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt};
-use keelson_objects::status::StatusError;
-use keelson_wire::api::api_server::Api;
-use keelson_wire::api::{
+use keelson_grpc::api::api_server::Api;
+use keelson_grpc::api::{
     CallRequest, CallResponse, Options as WireOptions, Target as WireTarget, Verb as WireVerb, WatchEvent,
     WatchRequest, WatchResponse, watch_event,
 };
+use keelson_objects::status::StatusError;
 use tonic::metadata::MetadataMap;
 use tonic::{Request as Call, Response, Status};
 

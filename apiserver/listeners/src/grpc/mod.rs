@@ -13,14 +13,14 @@ use std::task::Poll;
 use std::time::Duration;
 
 use accepted::Accepted;
-use apiserver_core::pipeline::{BODY_LIMIT, Pipeline};
+use apiserver_pipeline::{BODY_LIMIT, Pipeline};
 use calls::Calls;
 use futures::future::BoxFuture;
 use futures::{Stream, StreamExt};
+use keelson_grpc::api::api_server::ApiServer;
+use keelson_grpc::endpoints::endpoints_server::EndpointsServer;
 use keelson_process::identity::{self, ClientAuth, TlsFiles};
 use keelson_process::{Shutdown, supervised};
-use keelson_wire::api::api_server::ApiServer;
-use keelson_wire::endpoints::endpoints_server::EndpointsServer;
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
 use tonic::transport::Server;

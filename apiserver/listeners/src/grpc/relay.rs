@@ -7,21 +7,21 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use apiserver_core::cluster::Cluster;
-use apiserver_core::query::Options;
-use apiserver_core::registry::Verb;
-use apiserver_core::request::{Body, Reply};
-use apiserver_core::request_info::Target;
-use apiserver_core::user::User;
+use apiserver_auth::request_info::Target;
+use apiserver_cache::query::Options;
+use apiserver_cluster::Cluster;
+use apiserver_cluster::request::{Body, Reply};
 use apiserver_handlers::aggregation;
 use apiserver_handlers::aggregation::{Question, Remote};
+use apiserver_registry::Verb;
+use apiserver_registry::user::User;
 use apiserver_validation::fields::Fields;
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use http::Method;
+use keelson_grpc::api::watch_event::Type;
+use keelson_grpc::api::{Target as WireTarget, WatchEvent, WatchResponse};
 use keelson_objects::status::StatusError;
-use keelson_wire::api::watch_event::Type;
-use keelson_wire::api::{Target as WireTarget, WatchEvent, WatchResponse};
 use serde_json::json;
 
 use crate::messages::path;

@@ -3,10 +3,10 @@
 //! A view only saves work, and a client must also accept whole events. It gets those from a server that does not know its view, and for
 //! the kinds of extension API servers.
 
-use apiserver_core::cache::{Change, Entry, WatchItem};
-use apiserver_core::registry::Kind;
+use apiserver_cache::{Change, Entry, WatchItem};
+use apiserver_registry::Kind;
+use apiserver_schema::locate;
 use bytes::Bytes;
-use keelson_objects::locate;
 
 /// The key of the gRPC metadata in which a client names its view.
 pub(super) const HEADER: &str = "keelson-watch-view";
@@ -72,7 +72,7 @@ fn member<'a>(object: &'a [u8], name: &str) -> Option<&'a [u8]> {
 mod tests {
     use std::sync::Arc;
 
-    use apiserver_core::cache::{Event, decode};
+    use apiserver_cache::{Event, decode};
     use serde_json::{Value, json};
 
     use super::*;

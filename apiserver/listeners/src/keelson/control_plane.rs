@@ -2,8 +2,8 @@
 
 use std::net::SocketAddr;
 
-use apiserver_core::caller::Caller;
-use apiserver_core::request_info::RequestInfo;
+use apiserver_auth::request_info::RequestInfo;
+use apiserver_cluster::caller::Caller;
 use apiserver_storage::members::MemberStatus;
 use keelson_objects::status::StatusError;
 use serde::Serialize;
@@ -21,7 +21,7 @@ pub(crate) async fn describe(caller: &Caller) -> Result<ControlPlane, StatusErro
     caller.require(RequestInfo::list("", "componentstatuses", "")).await?;
     let (cluster, settings) = (&caller.cluster, caller.cluster.settings());
     let responding = SocketAddr::new(settings.advertise_address, settings.secure_port);
-    let mut servers = apiserver_core::reach::servers::published(cluster);
+    let mut servers = apiserver_cluster::reach::servers::published(cluster);
     if !servers.contains(&responding) {
         servers.push(responding);
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use apiserver_core::caller::{Caller, Parameters};
+use apiserver_cluster::caller::{Caller, Parameters};
 use apiserver_history::{History, changes, deleted, forget, past, peers};
 use keelson_objects::status::StatusError;
 

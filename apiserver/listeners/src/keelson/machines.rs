@@ -1,7 +1,7 @@
 //! `GET /keelson/v1/machines`: passes an administrator's query about machines to this server's supervisor, which can reach them.
 
-use apiserver_core::caller::{Caller, Parameters};
-use apiserver_core::request_info::RequestInfo;
+use apiserver_auth::request_info::RequestInfo;
+use apiserver_cluster::caller::{Caller, Parameters};
 use apiserver_explain::ask_supervisor;
 use keelson_objects::status::StatusError;
 use serde_json::Value;

@@ -8,9 +8,9 @@ pub(crate) mod past;
 
 use std::sync::Arc;
 
-use apiserver_core::caller::{Caller, Parameters};
-use apiserver_core::user::User;
+use apiserver_cluster::caller::{Caller, Parameters};
 use apiserver_handlers::images::{self, Operation};
+use apiserver_registry::user::User;
 use hyper::body::Incoming;
 use keelson_objects::status::StatusError;
 

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use apiserver_core::cache::Listing;
-use apiserver_core::caller::{Caller, PREFIX};
-use apiserver_core::query::Options;
-use apiserver_core::registry::Kinds;
-use apiserver_core::request::{Content, Reply};
-use apiserver_core::user::User;
+use apiserver_cache::Listing;
+use apiserver_cache::query::Options;
+use apiserver_cluster::caller::{Caller, PREFIX};
+use apiserver_cluster::request::{Content, Reply};
 use apiserver_history::past::Past;
+use apiserver_registry::Kinds;
+use apiserver_registry::user::User;
 use bytes::Bytes;
 use futures::{Stream, StreamExt, stream};
 use http::Method;

@@ -3,8 +3,8 @@
 use std::io::Write;
 use std::time::Duration;
 
-use apiserver_core::cache::Listing;
-use apiserver_core::pipeline::BODY_LIMIT;
+use apiserver_cache::Listing;
+use apiserver_pipeline::BODY_LIMIT;
 use bytes::{BufMut, Bytes, BytesMut};
 use flate2::Compression;
 use flate2::write::GzEncoder;

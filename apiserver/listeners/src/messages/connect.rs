@@ -2,7 +2,7 @@
 
 use std::task::{Poll, ready};
 
-use apiserver_core::connection::{HttpRequest, Payload};
+use apiserver_cluster::connection::{HttpRequest, Payload};
 use futures::{StreamExt, stream};
 use http::{StatusCode, Version, header};
 use http_body_util::BodyExt;
@@ -10,9 +10,8 @@ use hyper::body::{Body as _, Incoming};
 use keelson_objects::status::StatusError;
 
 use super::body::was_reset;
-use super::message;
 use super::message::{Head, Response};
-use super::upgrade;
+use super::{message, upgrade};
 
 /// `may_upgrade`: the client has asked for a protocol that the handler speaks.
 pub(crate) async fn call(

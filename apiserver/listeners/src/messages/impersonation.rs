@@ -1,14 +1,14 @@
 //! The `Impersonate-*` headers, with which a client asks to act as another user (`kubectl --as`).
 //!
-//! Whether it may is for [`authorization::impersonation`](apiserver_core::authorization::impersonation).
+//! Whether it may is for [`authorization::impersonation`](apiserver_auth::authorization::impersonation).
 
 use std::sync::Arc;
 
-use apiserver_core::authorization::impersonation;
-use apiserver_core::authorization::impersonation::Granted;
-use apiserver_core::pipeline::Pipeline;
-use apiserver_core::request_info::RequestInfo;
-use apiserver_core::user::User;
+use apiserver_auth::authorization::impersonation;
+use apiserver_auth::authorization::impersonation::Granted;
+use apiserver_auth::request_info::RequestInfo;
+use apiserver_pipeline::Pipeline;
+use apiserver_registry::user::User;
 use http::header::HeaderMap;
 use keelson_objects::status::StatusError;
 

@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use apiserver_core::authentication::x509::ClientCertificate;
-pub(crate) use apiserver_core::response::*;
+use apiserver_auth::authentication::x509::ClientCertificate;
+pub(crate) use apiserver_cluster::response::*;
 use http::header::{self, AsHeaderName};
 use http::{HeaderMap, Method, Uri, Version};
 

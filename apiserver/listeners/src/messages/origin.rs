@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use apiserver_core::audit::Origin;
+use apiserver_auth::audit::Origin;
 use http::header::{self, HeaderName, HeaderValue};
 
 use super::message::Head;

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use apiserver_core::request_info::Target;
+use apiserver_auth::request_info::Target;
 
 /// A path that names a resource, with its segments decoded.
 #[derive(Debug, PartialEq, Eq, Default)]

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
-use apiserver_core::query::Options;
+use apiserver_cache::query::Options;
 use keelson_formats::durations;
 use keelson_objects::status::StatusError;
 

@@ -7,7 +7,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-use apiserver_core::user::User;
+use apiserver_registry::user::User;
 use bytes::Bytes;
 use futures::{FutureExt, Stream, StreamExt};
 use keelson_process::BoxError;

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use apiserver_core::backups::{self, Backups};
-use apiserver_core::pipeline::Pipeline;
+use apiserver_cluster::backups;
+use apiserver_cluster::backups::Backups;
+use apiserver_pipeline::Pipeline;
 use jiff::Timestamp;
-use keelson_backup_state::{Report, Severity};
 use keelson_process::metrics::Gauges;
+use keelson_volumes::backups::{Report, Severity};
 
 static LAST_BACKUP: Gauges = Gauges::new(
     "keelson_apiserver_backup_last_success_timestamp_seconds",

@@ -9,11 +9,11 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use apiserver_core::cache::Entry;
-use apiserver_core::cluster::Cluster;
-use apiserver_core::pipeline::Pipeline;
-use apiserver_core::registry::Verb;
-use apiserver_core::request::Request;
+use apiserver_cache::Entry;
+use apiserver_cluster::Cluster;
+use apiserver_cluster::request::Request;
+use apiserver_pipeline::Pipeline;
+use apiserver_registry::Verb;
 use apiserver_validation::fields::Fields;
 use keelson_objects::keys::METRICS_PORTS;
 use keelson_objects::status::StatusError;

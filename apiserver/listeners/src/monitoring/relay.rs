@@ -3,8 +3,8 @@
 use std::str::FromStr;
 use std::time::Duration;
 
-use apiserver_core::outbound::{Access, Client, Destination};
-use apiserver_core::request_info::RequestInfo;
+use apiserver_auth::request_info::RequestInfo;
+use apiserver_outbound::{Access, Client, Destination};
 use clap::ArgAction;
 use http::{StatusCode, Uri};
 use http_body_util::{BodyExt as _, Limited};
@@ -97,7 +97,7 @@ impl Relayed<'_> {
         }
         let page = tokio::time::timeout(TIMEOUT, self.fetch(path)).await.unwrap_or(Err("timed out".into()));
         page.map_err(|error| {
-            let why = apiserver_core::outbound::in_words(error.as_ref());
+            let why = apiserver_outbound::in_words(error.as_ref());
             (StatusCode::BAD_GATEWAY, format!("{} does not respond: {why}", self.relay.service))
         })
     }
@@ -114,7 +114,7 @@ impl Relayed<'_> {
             false => Access::PLAIN,
         };
         let request =
-            http::Request::get(Destination::Host { host, port }.uri(path)?).body(apiserver_core::outbound::body(""))?;
+            http::Request::get(Destination::Host { host, port }.uri(path)?).body(apiserver_outbound::body(""))?;
         let response = Client::direct(&access, None)?.send(request).await?;
         if !response.status().is_success() {
             return Err(response.status().to_string().into());

@@ -4,7 +4,7 @@
 
 use std::fmt::Write as _;
 
-use apiserver_core::cluster::Cluster;
+use apiserver_cluster::Cluster;
 use apiserver_validation::amounts;
 use apiserver_validation::amounts::Amounts;
 use apiserver_validation::fields::Fields;

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use apiserver_core::pipeline::Pipeline;
 use apiserver_handlers::aggregation::Remotes;
+use apiserver_pipeline::Pipeline;
 use apiserver_storage::Store;
+use keelson_grpc::etcdserverpb::StatusRequest;
+use keelson_grpc::etcdserverpb::maintenance_client::MaintenanceClient;
 use keelson_process::metrics::{Gauges, Metrics};
-use keelson_wire::etcdserverpb::StatusRequest;
-use keelson_wire::etcdserverpb::maintenance_client::MaintenanceClient;
 
 /// Metrics are needed most when the store does not respond.
 const TIMEOUT: Duration = Duration::from_secs(1);

@@ -4,8 +4,8 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 
-use apiserver_core::registry::{Form, Kind, Kinds, Verb};
 use apiserver_handlers::aggregation::priorities;
+use apiserver_registry::{Form, Kind, Kinds, Verb};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
@@ -328,7 +328,7 @@ fn document(value: &Value) -> Document {
 
 #[cfg(test)]
 mod tests {
-    use apiserver_core::registry::Registry;
+    use apiserver_registry::Registry;
 
     use super::*;
 

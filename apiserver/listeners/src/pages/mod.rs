@@ -7,9 +7,9 @@ pub(crate) mod openid;
 
 use std::sync::Arc;
 
-use apiserver_core::registry::Derived;
+use apiserver_registry::Derived;
+use apiserver_schema::openapi::Documents;
 use discovery::Discovery;
-use keelson_objects::openapi::Documents;
 use keelson_objects::status::StatusError;
 use keelson_process::Process;
 use keelson_process::metrics::CONTENT_TYPE;

@@ -5,11 +5,11 @@
 use std::io::Read as _;
 use std::sync::Arc;
 
-use apiserver_core::registry::{Kind, Kinds, Verb};
-use http::{StatusCode, header};
-use keelson_objects::openapi::{
+use apiserver_registry::{Kind, Kinds, Verb};
+use apiserver_schema::openapi::{
     Custom, Document, Documents, Foreign, Served, Subresource, V2_PROTOBUF, V2_PROTOBUF_RESPONSE,
 };
+use http::{StatusCode, header};
 use keelson_process::spawn_blocking;
 
 use crate::messages::message;

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use apiserver_core::pipeline::Pipeline;
+use apiserver_pipeline::Pipeline;
 use http::header;
 use serde_json::{Value, json};
 

@@ -9,10 +9,10 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use apiserver_core::pipeline::Pipeline;
-use apiserver_core::reach::servers::{SERVERS, published};
-use apiserver_core::registry::Verb;
-use apiserver_core::request::Request;
+use apiserver_cluster::reach::servers::{SERVERS, published};
+use apiserver_cluster::request::Request;
+use apiserver_pipeline::Pipeline;
+use apiserver_registry::Verb;
 use keelson_objects::status::StatusError;
 use keelson_objects::virtual_ips::API_ANNOTATION;
 use keelson_process::Backoff;

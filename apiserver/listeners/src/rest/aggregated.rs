@@ -1,10 +1,10 @@
 //! Requests for versions of groups that extension API servers serve.
 
-use apiserver_core::cluster::Cluster;
-use apiserver_core::user::User;
+use apiserver_cluster::Cluster;
 use apiserver_handlers::aggregation;
 use apiserver_handlers::aggregation::Remote;
 use apiserver_handlers::proxy::{Target, forward};
+use apiserver_registry::user::User;
 use http::StatusCode;
 use hyper::body::Incoming;
 
@@ -26,7 +26,7 @@ pub(crate) async fn pass(cluster: &Cluster, remote: &Remote, user: &User, head: 
         return unavailable();
     }
     let Ok(destination) =
-        apiserver_core::reach::endpoint_of_service(cluster, &remote.namespace, &remote.service, remote.port).await
+        apiserver_cluster::reach::endpoint_of_service(cluster, &remote.namespace, &remote.service, remote.port).await
     else {
         return unavailable();
     };

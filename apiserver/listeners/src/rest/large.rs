@@ -6,10 +6,10 @@
 use std::pin::pin;
 use std::sync::Arc;
 
-use apiserver_core::audit;
-use apiserver_core::pipeline::{Pipeline, refused};
-use apiserver_core::registry::Verb;
-use apiserver_core::request::{Reply, Request};
+use apiserver_auth::audit;
+use apiserver_cluster::request::{Reply, Request};
+use apiserver_pipeline::{Pipeline, refused};
+use apiserver_registry::Verb;
 use keelson_objects::status::StatusError;
 use tokio::sync::oneshot;
 

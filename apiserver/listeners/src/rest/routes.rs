@@ -4,15 +4,15 @@ use std::borrow::Cow;
 use std::pin::pin;
 use std::sync::Arc;
 
-use apiserver_core::handler::Connect;
-use apiserver_core::pipeline::BODY_LIMIT;
-use apiserver_core::query::Options;
-use apiserver_core::registry::Verb;
-use apiserver_core::request::Request;
-use apiserver_core::request_info::RequestInfo;
-use apiserver_core::user::User;
+use apiserver_auth::request_info::RequestInfo;
+use apiserver_cache::query::Options;
+use apiserver_cluster::handler::Connect;
+use apiserver_cluster::request::Request;
 use apiserver_handlers::aggregation::{Remote, Remotes};
 use apiserver_handlers::streams;
+use apiserver_pipeline::BODY_LIMIT;
+use apiserver_registry::Verb;
+use apiserver_registry::user::User;
 use http::header::{self, HeaderName, HeaderValue};
 use http::{Method, Version};
 use hyper::body::Incoming;
@@ -114,7 +114,7 @@ pub(crate) async fn handle(router: &Router, mut head: Head, payload: Incoming) -
     }
     passage.measurement.is_dry_run = route.query.options.dry_run;
     passage.measurement.is_apply =
-        info.verb == "patch" && head.text(header::CONTENT_TYPE).starts_with(apiserver_core::request::APPLY);
+        info.verb == "patch" && head.text(header::CONTENT_TYPE).starts_with(apiserver_cluster::request::APPLY);
     passage.measurement.response_bytes = response.body().length();
     gate.respond(&mut passage, &info, response.status().as_u16());
     match user {

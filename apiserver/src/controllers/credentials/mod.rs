@@ -9,11 +9,10 @@ mod write;
 
 use std::time::{Duration, Instant};
 
-use apiserver_core::cache::Entry;
-use apiserver_core::certificates;
-use apiserver_core::cluster::Cluster;
-use apiserver_core::registry::Verb;
-use apiserver_core::request::Request;
+use apiserver_cache::Entry;
+use apiserver_cluster::request::Request;
+use apiserver_cluster::{Cluster, certificates};
+use apiserver_registry::Verb;
 use futures::future::{BoxFuture, OptionFuture, join3, select_all};
 use keelson_objects::status::StatusError;
 use serde_json::Value;

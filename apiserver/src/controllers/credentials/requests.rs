@@ -1,9 +1,9 @@
 //! Signs approved CertificateSigningRequests of the cluster's own signers, and deletes those of any signer that are over.
 
-use apiserver_core::certificates::{Authority, SigningRequest, expiry, signers};
-use apiserver_core::cluster::Cluster;
-use apiserver_core::request::Request;
-use apiserver_core::tables::age::epoch_seconds;
+use apiserver_cluster::Cluster;
+use apiserver_cluster::certificates::{Authority, SigningRequest, expiry, signers};
+use apiserver_cluster::request::Request;
+use apiserver_registry::tables::age::epoch_seconds;
 use apiserver_validation::conditions::condition;
 use apiserver_validation::fields::{Fields, FieldsMut};
 use base64::Engine;

@@ -1,9 +1,9 @@
 //! Fills Secrets of the type `kubernetes.io/service-account-token`, and deletes those whose account is gone.
 
-use apiserver_core::authentication::LegacyClaims;
-use apiserver_core::certificates::bundle;
-use apiserver_core::cluster::Cluster;
-use apiserver_core::request::Request;
+use apiserver_auth::authentication::LegacyClaims;
+use apiserver_cluster::Cluster;
+use apiserver_cluster::certificates::bundle;
+use apiserver_cluster::request::Request;
 use apiserver_validation::fields::{Fields, FieldsMut};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

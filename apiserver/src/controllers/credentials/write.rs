@@ -1,8 +1,8 @@
 //! Writes that succeed only if the object has not changed since it was checked.
 
-use apiserver_core::cluster::Cluster;
-use apiserver_core::registry::Verb;
-use apiserver_core::request::Request;
+use apiserver_cluster::Cluster;
+use apiserver_cluster::request::Request;
+use apiserver_registry::Verb;
 use keelson_objects::meta;
 use keelson_objects::status::StatusError;
 use serde_json::{Value, json};

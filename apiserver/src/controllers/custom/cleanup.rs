@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use apiserver_core::cache::Entry;
-use apiserver_core::cluster::Cluster;
-use apiserver_core::pipeline::concurrent_deletes;
-use apiserver_core::registry::{Form, Kind, Verb};
-use apiserver_core::request::{Body, Request};
+use apiserver_cache::Entry;
+use apiserver_cluster::Cluster;
+use apiserver_cluster::request::{Body, Request};
 use apiserver_kinds::custom_resource_definition::{CLEANUP, set_condition};
+use apiserver_pipeline::concurrent_deletes;
+use apiserver_registry::{Form, Kind, Verb};
 use futures::{StreamExt, stream};
 use keelson_objects::status::StatusError;
 use keelson_objects::{meta, time};

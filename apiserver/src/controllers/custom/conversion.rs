@@ -4,15 +4,15 @@ use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use apiserver_core::cluster::{Cluster, Requests};
-use apiserver_core::reach::Webhook;
-use apiserver_core::registry::{Converter, Form, Kind, Source};
+use apiserver_cluster::reach::Webhook;
+use apiserver_cluster::{Cluster, Requests};
+use apiserver_registry::{Converter, Form, Kind, Source};
+use apiserver_schema::structural::Schema;
 use apiserver_validation::fields::{Fields, FieldsMut};
 use apiserver_validation::{Errors, Path};
 use async_trait::async_trait;
 use keelson_objects::meta;
 use keelson_objects::status::StatusError;
-use keelson_objects::structural::Schema;
 use serde_json::{Value, json};
 
 use super::definition::Definition;

@@ -1,9 +1,9 @@
 //! Rules for whole objects within an object of a custom kind.
 
+use apiserver_schema::structural::Schema;
 use apiserver_validation::fields::Fields;
 use apiserver_validation::{Errors, Path, meta};
 use keelson_objects::names;
-use keelson_objects::structural::Schema;
 use serde_json::Value;
 
 pub fn check(schema: &Schema, object: &Value, errors: &mut Errors) {

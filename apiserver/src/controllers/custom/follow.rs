@@ -4,9 +4,9 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use apiserver_core::cache::Entry;
-use apiserver_core::cluster::Cluster;
-use apiserver_core::registry::{Kind, Source};
+use apiserver_cache::Entry;
+use apiserver_cluster::Cluster;
+use apiserver_registry::{Kind, Source};
 
 use super::definition::Definition;
 use super::{conversion, kinds};

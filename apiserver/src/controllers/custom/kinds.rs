@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use apiserver_core::registry::{Cell, Column, Form, Kind, ScaleFields, SelectableField, Source, Subresource, Text};
-use apiserver_core::tables::cells;
 use apiserver_expressions::rules::Rules;
+use apiserver_registry::tables::cells;
+use apiserver_registry::{Cell, Column, Form, Kind, ScaleFields, SelectableField, Source, Subresource, Text};
 use keelson_objects::versions;
 
 use super::definition::{Definition, PrinterColumn, Version};

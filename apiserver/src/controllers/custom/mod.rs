@@ -16,7 +16,7 @@ mod strategy;
 use std::collections::HashSet;
 use std::time::Duration;
 
-use apiserver_core::cluster::Cluster;
+use apiserver_cluster::Cluster;
 use apiserver_kinds::custom_resource_definition::{GROUP, RESOURCE};
 use follow::Follower;
 use tokio::task::JoinSet;
@@ -25,12 +25,12 @@ use tokio::task::JoinSet;
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// The kinds of a definition that is not served, such as one from the history. They convert nothing.
-pub(crate) fn kinds_of(json: &bytes::Bytes) -> Vec<apiserver_core::registry::Kind> {
+pub(crate) fn kinds_of(json: &bytes::Bytes) -> Vec<apiserver_registry::Kind> {
     let Ok(definition) = definition::Definition::read(json) else { return Vec::new() };
     let json = json.clone();
     kinds::of(
         &definition,
-        &std::sync::Arc::new(apiserver_core::registry::Source::new(move || json.clone(), definition.digest)),
+        &std::sync::Arc::new(apiserver_registry::Source::new(move || json.clone(), definition.digest)),
     )
 }
 

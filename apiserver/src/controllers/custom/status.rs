@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use apiserver_core::cluster::Cluster;
-use apiserver_core::registry::Kind;
-use apiserver_core::request::Request;
+use apiserver_cluster::Cluster;
+use apiserver_cluster::request::Request;
 use apiserver_kinds::custom_resource_definition::set_condition;
+use apiserver_registry::Kind;
 use apiserver_validation::fields::{Fields, FieldsMut};
 use keelson_objects::status::StatusError;
 use keelson_objects::time;

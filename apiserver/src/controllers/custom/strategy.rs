@@ -1,11 +1,11 @@
 //! Rules for the objects of custom kinds: their schema, and what upstream asks of every one of them.
 
-use apiserver_core::registry::{Context, Strategy, at};
 use apiserver_expressions::rules::Rules;
+use apiserver_registry::{Context, Strategy, at};
+use apiserver_schema::structural::Schema;
 use apiserver_validation::fields::Fields;
 use apiserver_validation::{Errors, Path, meta, names};
 use keelson_objects::field::{ErrorKind, FieldError};
-use keelson_objects::structural::Schema;
 use serde_json::Value;
 
 use super::definition::Scale;

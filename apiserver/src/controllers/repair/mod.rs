@@ -10,9 +10,9 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
 
-use apiserver_core::cache::{Entry, Snapshot};
-use apiserver_core::cluster::Cluster;
-use apiserver_core::request::Request;
+use apiserver_cache::{Entry, Snapshot};
+use apiserver_cluster::Cluster;
+use apiserver_cluster::request::Request;
 use apiserver_kinds::ip_address;
 use apiserver_kinds::service::holdings::Held;
 use apiserver_storage::{Condition, Outcome, Write};
@@ -81,7 +81,7 @@ fn address_claims(addresses: &Snapshot) -> Vec<Claim> {
 
 async fn port_claims(cluster: &Cluster) -> Result<Vec<Claim>, StatusError> {
     let prefix = NodePorts::PREFIX;
-    let claim = |pair: keelson_wire::mvccpb::KeyValue| {
+    let claim = |pair: keelson_grpc::mvccpb::KeyValue| {
         let thing = std::str::from_utf8(&pair.key).ok()?.strip_prefix(prefix)?.to_owned();
         let value: Value = serde_json::from_slice(&pair.value).unwrap_or_default();
         let (namespace, name) = value.text("service").split_once('/').unwrap_or_default();

@@ -73,7 +73,7 @@ impl Things for Addresses {
     }
 }
 
-pub struct NodePorts(pub apiserver_core::port_range::PortRange);
+pub struct NodePorts(pub apiserver_registry::port_range::PortRange);
 
 impl Things for NodePorts {
     const PREFIX: &'static str = node_ports::PREFIX;

@@ -4,10 +4,10 @@
 
 use std::time::Duration;
 
-use apiserver_core::authorization::GROUP;
-use apiserver_core::cache::Snapshot;
-use apiserver_core::cluster::Cluster;
-use apiserver_core::request::Request;
+use apiserver_auth::authorization::GROUP;
+use apiserver_cache::Snapshot;
+use apiserver_cluster::Cluster;
+use apiserver_cluster::request::Request;
 use apiserver_validation::fields::{Fields, same};
 use keelson_objects::meta;
 use keelson_objects::selector::label::Selector;

@@ -6,9 +6,9 @@ mod reconcile;
 
 use std::time::Duration;
 
-use apiserver_core::authorization::{GROUP, policy};
-use apiserver_core::cluster::Cluster;
-use apiserver_core::request::Request;
+use apiserver_auth::authorization::{GROUP, policy};
+use apiserver_cluster::Cluster;
+use apiserver_cluster::request::Request;
 use futures::{StreamExt, stream};
 use keelson_objects::status::StatusError;
 use serde_json::Value;

@@ -1,7 +1,7 @@
 //! What a stored role or binding of the system lacks. What others have added stays.
 
-use apiserver_core::authorization::policy::AUTO_UPDATE;
-use apiserver_core::authorization::{Rule, coverage};
+use apiserver_auth::authorization::policy::AUTO_UPDATE;
+use apiserver_auth::authorization::{Rule, coverage};
 use apiserver_validation::fields::{Fields, same_as};
 use keelson_objects::meta;
 use serde_json::Value;

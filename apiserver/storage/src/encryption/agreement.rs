@@ -6,10 +6,11 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use keelson_wire::etcdserverpb::range_request::{SortOrder, SortTarget};
-use keelson_wire::etcdserverpb::{MemberListRequest, RangeRequest, cluster_client::ClusterClient};
-use keelson_wire::mvccpb::KeyValue;
-use keelson_wire::store::{answer, call};
+use keelson_grpc::etcdserverpb::cluster_client::ClusterClient;
+use keelson_grpc::etcdserverpb::range_request::{SortOrder, SortTarget};
+use keelson_grpc::etcdserverpb::{MemberListRequest, RangeRequest};
+use keelson_grpc::mvccpb::KeyValue;
+use keelson_grpc::store::{answer, call};
 
 use super::ENCRYPTED;
 use super::providers::{Provider, Providers};
@@ -55,7 +56,7 @@ impl Store {
     }
 
     /// Reads a range without decrypting it.
-    async fn stored_range(&self, request: RangeRequest) -> Result<keelson_wire::etcdserverpb::RangeResponse, Error> {
+    async fn stored_range(&self, request: RangeRequest) -> Result<keelson_grpc::etcdserverpb::RangeResponse, Error> {
         match self.persistent(call::Request::Range(request)).await? {
             answer::Response::Range(response) => Ok(response),
             _ => Err(Error::Protocol("the response to a range is of another type")),

@@ -5,9 +5,10 @@ use std::time::Duration;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use http::Method;
 use http_body_util::BodyExt;
-use keelson_wire::api::{CallRequest, Target, Verb, WatchRequest};
+use keelson_grpc::api::{CallRequest, Target, Verb, WatchRequest};
 use rcgen::PublicKeyData;
-use rustls::pki_types::{CertificateDer, pem::PemObject};
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 

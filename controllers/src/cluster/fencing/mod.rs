@@ -19,15 +19,15 @@ use keelson_fencing::survey::Survey;
 use keelson_fencing::takeover::{self, Step};
 use keelson_objects::fencing::Fence;
 use keelson_process::BoxError;
-use keelson_volume::failover::follows_late_fence;
+use keelson_volumes::failover::follows_late_fence;
 use tokio::time::Instant;
+use voters::Surveyor;
+use writes::Writer;
 
 use crate::framework::informers::FENCED;
 use crate::framework::{Context, Entry, entry};
 use crate::objects::storage::{bound_volume, claims_of_pod, max_data_loss};
 use crate::objects::{Pod, meta, pods};
-use voters::Surveyor;
-use writes::Writer;
 
 const NAME: &str = "fencing-controller";
 const PERIOD: Duration = Duration::from_millis(500);

@@ -1,10 +1,10 @@
 //! Follows the hosts that an administrator has reserved.
 
 use k8s_openapi::api::core::v1::{ConfigMap, Secret};
-use keelson_claims::reservations::{CONFIG_MAP, KEY, Reservations};
 use keelson_client::events::EventRecorder;
 use keelson_client::informer::InformerOptions;
 use keelson_client::{Resource, reference};
+use keelson_host_claims::reservations::{CONFIG_MAP, KEY, Reservations};
 use keelson_routing::published::NAMESPACE;
 use keelson_routing::sources::{Watch, Watcher};
 

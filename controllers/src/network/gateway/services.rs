@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use keelson_claims::annotations::{ADDRESSES, POOL};
+use keelson_host_claims::annotations::{ADDRESSES, POOL};
 use keelson_routing::CONTROLLER;
 use keelson_routing::addresses::EXCLUSIVE;
 use keelson_routing::forward::ListenerPort;

@@ -1,7 +1,7 @@
 //! Recognizes the Services that another load balancer serves, so that the two never fight over a status. Pure.
 
 use k8s_openapi::api::core::v1::{LoadBalancerIngress, Service};
-use keelson_claims::service::NODES_CLASS;
+use keelson_host_claims::service::NODES_CLASS;
 
 /// The ValidatingWebhookConfiguration by which MetalLB is known to be installed. Only an administrator can create it, and unlike
 /// MetalLB's CustomResourceDefinitions it does not stay behind.

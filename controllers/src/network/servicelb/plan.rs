@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use k8s_openapi::api::core::v1::{LoadBalancerIngress, Node, Service, ServiceSpec};
-use keelson_claims::service::NODES_CLASS as CLASS;
 use keelson_formats::family::Family;
+use keelson_host_claims::service::NODES_CLASS as CLASS;
 use keelson_objects::virtual_ips::EXCLUDED_LABEL as EXCLUDED;
 use keelson_routing::addresses::exclusive_setting;
 use keelson_routing::forward::Transport;

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::Service;
-use keelson_claims::{Rank, Record, names, queue};
 use keelson_client::address_pools::Pools;
 use keelson_client::{ObjectKey, key_of};
 use keelson_formats::family::Family;
+use keelson_host_claims::{Rank, Record, names, queue};
 
 use super::plan;
 use super::requests::{Request, sharing_key, tenant};
@@ -163,8 +163,8 @@ pub fn assign<'a>(
 
 #[cfg(test)]
 mod tests {
-    use keelson_claims::annotations::{ADDRESSES, POOL, SHARING};
-    use keelson_claims::record::ANNOTATION;
+    use keelson_host_claims::annotations::{ADDRESSES, POOL, SHARING};
+    use keelson_host_claims::record::ANNOTATION;
     use keelson_routing::published::{LABEL, SOURCE};
     use serde_json::{Value, json};
 

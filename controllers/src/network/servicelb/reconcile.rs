@@ -8,11 +8,11 @@ use std::time::Duration;
 use k8s_openapi::api::admissionregistration::v1::ValidatingWebhookConfiguration;
 use k8s_openapi::api::core::v1::{ConfigMap, LoadBalancerIngress, Node, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
-use keelson_claims::service::CONFLICT;
 use keelson_client::address_pools::{self, Pools};
 use keelson_client::events::EventRecorder;
 use keelson_client::informer::Informer;
 use keelson_client::{Client, ObjectKey, Patch, cloud, reference};
+use keelson_host_claims::service::CONFLICT;
 use parking_lot::Mutex;
 use serde_json::{Map, Value, json};
 

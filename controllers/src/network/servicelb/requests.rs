@@ -3,8 +3,8 @@
 use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::Service;
-use keelson_claims::annotations::{ADDRESSES, POOL, SHARING};
-use keelson_claims::{Record, Since, names};
+use keelson_host_claims::annotations::{ADDRESSES, POOL, SHARING};
+use keelson_host_claims::{Record, Since, names};
 use keelson_routing::published::{LABEL, NAMESPACE, SOURCE};
 
 use crate::objects::meta;

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::net::{IpAddr, SocketAddr};
 
 use k8s_openapi::api::core::v1::Service;
-use keelson_claims::service::{Claims, Port};
-use keelson_claims::{Rank, decide};
 use keelson_client::address_pools::Pools;
 use keelson_client::{ObjectKey, key_of};
+use keelson_host_claims::service::{Claims, Port};
+use keelson_host_claims::{Rank, decide};
 use keelson_routing::forward::Transport;
 
 /// The claims of all Services.
@@ -129,7 +129,7 @@ impl Rivals {
 
 #[cfg(test)]
 mod tests {
-    use keelson_claims::record::stamp;
+    use keelson_host_claims::record::stamp;
     use serde_json::{Value, json};
 
     use super::*;

@@ -5,8 +5,8 @@
 
 use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use keelson_objects::storage::kept::KEEP_DELETED;
-use keelson_objects::storage::{ALIASES, aliases, directories};
+use keelson_volumes::storage::kept::KEEP_DELETED;
+use keelson_volumes::storage::{ALIASES, aliases, directories};
 
 use crate::objects::meta;
 

@@ -6,9 +6,9 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, PersistentVolumeClaimCondition};
 use keelson_client::local_volumes::{shape, state_of};
 use keelson_client::storage::{capacity, class_of_volume};
-use keelson_objects::storage::sized::{self, OPERATION_FAILURE};
-use keelson_objects::storage::{BETA_CLASS, BETA_PROVISIONER, PROVISIONER, directories};
-use keelson_volume::image::{GROW_TO, SOURCE};
+use keelson_volumes::image::{GROW_TO, SOURCE};
+use keelson_volumes::storage::sized::OPERATION_FAILURE;
+use keelson_volumes::storage::{BETA_CLASS, BETA_PROVISIONER, PROVISIONER, directories, sized};
 use serde_json::json;
 
 use super::plan::{granted, requested_shape};
@@ -96,7 +96,7 @@ mod tests {
             ("3Gi", Some(3 << 30), None, "3Gi"),
         ] {
             cluster.patch("data", json!({"spec": {"resources": {"requests": {"storage": request}}}}));
-            cluster.annotate("pv-data", json!({keelson_volume::image::REPORT: {"grown": grown}}));
+            cluster.annotate("pv-data", json!({keelson_volumes::image::REPORT: {"grown": grown}}));
             cluster.settle(plan);
             let status = &cluster.get("data")["status"];
             assert_eq!(cluster.annotation("pv-data", GROW_TO), grow_to);

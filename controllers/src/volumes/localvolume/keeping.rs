@@ -6,7 +6,8 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Namespace, PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::StorageClass;
 use keelson_client::storage::volume_name;
-use keelson_objects::storage::kept::{self, OWNER, UNDELETED_FROM};
+use keelson_volumes::storage::kept;
+use keelson_volumes::storage::kept::{OWNER, UNDELETED_FROM};
 
 use crate::objects::meta;
 
@@ -47,7 +48,7 @@ pub fn goes_back_to(volume: &PersistentVolume, claim: &PersistentVolumeClaim, na
 
 #[cfg(test)]
 mod tests {
-    use keelson_objects::storage::kept::KEEP_DELETED;
+    use keelson_volumes::storage::kept::KEEP_DELETED;
     use serde_json::json;
 
     use super::*;

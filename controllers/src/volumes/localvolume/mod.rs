@@ -22,9 +22,10 @@ use keelson_client::storage::{capacity, claim_of, class_of_claim, is_bound, requ
 use keelson_client::workqueue::WorkQueue;
 use keelson_client::{Cached, Client, DeleteOptions, Patch, reference};
 use keelson_formats::durations;
-use keelson_objects::storage::directories::PROVISIONER;
-use keelson_objects::storage::kept::{self, KEEP_DELETED, OWNER, UNDELETED_FROM};
-use keelson_objects::storage::sized;
+use keelson_volumes::storage::directories::PROVISIONER;
+use keelson_volumes::storage::kept::{KEEP_DELETED, OWNER, UNDELETED_FROM};
+use keelson_volumes::storage::{kept, sized};
+use plan::Step;
 use serde_json::json;
 use tokio::time::Instant;
 
@@ -33,7 +34,6 @@ use super::writes::{Write, Writer};
 use crate::framework::{Context, Entry, Error, Reconciler, entry, follow};
 use crate::objects::meta;
 use crate::objects::storage::{Item, WAITING, belongs_to, is_local};
-use plan::Step;
 
 const WORKERS: usize = 4;
 /// A volume that has gone back to its claim stays Released until it is bound. It is checked again after this, in case the claim has gone.

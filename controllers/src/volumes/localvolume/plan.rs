@@ -9,11 +9,11 @@ use keelson_client::local_volumes::{affinity_on, can_share, path_on, wants_shari
 use keelson_client::reference;
 use keelson_client::storage::request;
 use keelson_formats::quantity::Quantity;
-use keelson_objects::storage::directories::{CONFIRMS, CREATE, FINALIZER, NODE, PROVISIONER};
-use keelson_objects::storage::sized::{self, FILE_SYSTEM, Mode, Room, Shape};
-use keelson_objects::storage::{PROVISIONED_BY, SELECTED_NODE};
-use keelson_volume::image::SOURCE;
-use keelson_volume::sharing;
+use keelson_volumes::image::SOURCE;
+use keelson_volumes::sharing;
+use keelson_volumes::storage::directories::{CONFIRMS, CREATE, FINALIZER, NODE, PROVISIONER};
+use keelson_volumes::storage::sized::{FILE_SYSTEM, Mode, Room, Shape};
+use keelson_volumes::storage::{PROVISIONED_BY, SELECTED_NODE, sized};
 
 use crate::objects::meta;
 use crate::objects::storage::quantity;
@@ -179,7 +179,7 @@ pub fn upkeep(volume: &PersistentVolume) -> Step {
 mod tests {
     use std::sync::Arc;
 
-    use keelson_objects::storage::directories::FOLDER;
+    use keelson_volumes::storage::directories::FOLDER;
     use serde_json::{Value, json};
 
     use super::*;
@@ -252,7 +252,7 @@ mod tests {
                 object(json!({"metadata": {"annotations": {FOLDER: "/data", sized::ROOM: json!(room).to_string()}}}));
             assert_eq!(why_no_node_is_usable([&node].into_iter()).is_none(), room == Room::Bytes(0));
             let origin = Origin {
-                source: keelson_volume::image::Source::Volume("v".into()),
+                source: keelson_volumes::image::Source::Volume("v".into()),
                 node: source_node.into(),
                 shape: requested_shape(&claim),
             };

@@ -9,10 +9,10 @@ use keelson_client::local_volumes::{image_mode, is_shared, node_of, state_of, wa
 use keelson_client::reference;
 use keelson_client::storage::class_of_claim;
 use keelson_formats::durations;
-use keelson_objects::storage::kept::{self, KEEP_DELETED, OWNER};
-use keelson_objects::storage::sized::{self, SOURCE_NODE};
-use keelson_objects::storage::{PROVISIONER as ASKED, SELECTED_NODE, directories};
-use keelson_volume::{Activity, mount_options, sharing};
+use keelson_volumes::storage::kept::{KEEP_DELETED, OWNER};
+use keelson_volumes::storage::sized::SOURCE_NODE;
+use keelson_volumes::storage::{PROVISIONER as ASKED, SELECTED_NODE, directories, kept, sized};
+use keelson_volumes::{Activity, mount_options, sharing};
 use serde_json::json;
 
 use super::plan::{self, Rejection};

@@ -7,7 +7,7 @@ use k8s_openapi::api::storage::v1::StorageClass;
 use keelson_client::storage::{
     capacity, claim_of, class_of_claim, is_kept_for, mismatches, request, volume_name, waits_for_consumer,
 };
-use keelson_objects::storage::SELECTED_NODE;
+use keelson_volumes::storage::SELECTED_NODE;
 
 use crate::objects::meta;
 use crate::objects::storage::Notice;

@@ -10,7 +10,7 @@ use keelson_client::informer::Informer;
 use keelson_client::storage::{best_match, claim_of, class_of_claim, default_class, volume_name, waits_for_consumer};
 use keelson_client::workqueue::WorkQueue;
 use keelson_client::{Cached, Client, Object, reference};
-use keelson_objects::storage::BIND_COMPLETED;
+use keelson_volumes::storage::BIND_COMPLETED;
 
 use super::claims::{self, Search};
 use super::{volumes, writes};

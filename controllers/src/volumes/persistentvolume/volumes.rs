@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use keelson_client::storage::{Mismatch, claim_of, mismatches, volume_name};
-use keelson_objects::storage::{BOUND_BY_CONTROLLER, PROVISIONED_BY};
+use keelson_volumes::storage::{BOUND_BY_CONTROLLER, PROVISIONED_BY};
 
 use crate::objects::meta;
 use crate::objects::storage::Notice;

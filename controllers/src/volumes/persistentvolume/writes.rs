@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use keelson_client::storage::{claim_of, is_kept_for, volume_name};
 use keelson_client::{Patch, reference};
-use keelson_objects::storage::{BETA_PROVISIONER, BIND_COMPLETED, BOUND_BY_CONTROLLER, PROVISIONER};
+use keelson_volumes::storage::{BETA_PROVISIONER, BIND_COMPLETED, BOUND_BY_CONTROLLER, PROVISIONER};
 use serde_json::{Value, json};
 
 use super::volumes;

@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use keelson_client::informer::{Event, Informer};
 use keelson_client::workqueue::WorkQueue;
 use keelson_client::{Client, ListOptions, ObjectKey, Patch};
-use keelson_objects::storage::CLAIM_PROTECTION;
+use keelson_volumes::storage::CLAIM_PROTECTION;
 use serde_json::json;
 
 use super::{Step, patch, plan};

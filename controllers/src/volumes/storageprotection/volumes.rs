@@ -6,7 +6,7 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::PersistentVolume;
 use keelson_client::informer::Informer;
 use keelson_client::{Client, ObjectKey};
-use keelson_objects::storage::VOLUME_PROTECTION;
+use keelson_volumes::storage::VOLUME_PROTECTION;
 
 use super::{Step, patch, plan};
 use crate::framework::{Context, Entry, Error, Reconciler, entry, follow};

@@ -1,5 +1,5 @@
 //! Switches volumes to their standby when their node or their disk is lost, and says whether that would work now.
-//! [`keelson_volume::standby`] describes the whole protocol, and takes the decisions.
+//! [`keelson_volumes::standby`] describes the whole protocol, and takes the decisions.
 
 mod set_aside;
 mod stopping;
@@ -13,21 +13,21 @@ use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 use keelson_client::local_volumes::{health, image_mode, node_of, state_of};
 use keelson_client::workqueue::WorkQueue;
 use keelson_client::{Cached as _, DeleteOptions, ObjectKey};
-use keelson_volume::annotation;
-use keelson_volume::failover::{Health, Obstacle, Step, next_step};
-use keelson_volume::image::Fault;
-use keelson_volume::moves::Arrival;
-use keelson_volume::standby::{
+use keelson_volumes::annotation;
+use keelson_volumes::failover::{Health, Obstacle, Step, next_step};
+use keelson_volumes::image::Fault;
+use keelson_volumes::moves::Arrival;
+use keelson_volumes::standby::{
     ABANDONED, ANNOTATIONS, FAILOVER, Loss, MAX_DATA_LOSS, PROTECTION, Protection, REQUEST, SUPERSEDED, Superseded,
 };
 use serde_json::json;
+use view::{Caches, View};
 
 use super::switch;
 use super::writes::{Write, Writer};
 use crate::framework::{Context, Entry, Error, Reconciler, entry, follow};
 use crate::objects::storage::{Item, bound_volume, claim_key, claims_of_pod, max_data_loss};
 use crate::objects::{Pod, meta, nodes, pods};
-use view::{Caches, View};
 
 const WORKERS: usize = 4;
 /// While a failover waits for pods to go, the caches are read again after this time.

@@ -7,10 +7,10 @@ use keelson_client::local_volumes::{node_of, shape};
 use keelson_client::reference;
 use keelson_client::snapshots::{ContentSource, ContentSpec, VolumeSnapshot, VolumeSnapshotContent};
 use keelson_client::storage::claim_of;
-use keelson_objects::storage::directories::NODE;
-use keelson_objects::storage::sized::PROVISIONER;
-use keelson_objects::storage::snapshots::{FINALIZER, handle};
-use keelson_volume::standby::{SET_ASIDE, SetAside, Superseded};
+use keelson_volumes::standby::{SET_ASIDE, SetAside, Superseded};
+use keelson_volumes::storage::directories::NODE;
+use keelson_volumes::storage::sized::PROVISIONER;
+use keelson_volumes::storage::snapshots::{FINALIZER, handle};
 use serde_json::json;
 
 use crate::objects::meta;

@@ -12,8 +12,8 @@ use keelson_client::storage::claim_of;
 use keelson_client::{Client, Error, ListOptions, ObjectKey};
 use keelson_fencing::binding::Binding;
 use keelson_fencing::membership::NEEDED_FOR_QUORUM;
-use keelson_volume::Volume;
-use keelson_volume::failover::Situation;
+use keelson_volumes::Volume;
+use keelson_volumes::failover::Situation;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 

@@ -1,5 +1,5 @@
 //! Stops the pods of a local volume that has been copied, and points the volume to its new node.
-//! [`keelson_volume::moves`] describes the whole protocol.
+//! [`keelson_volumes::moves`] describes the whole protocol.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,8 +12,8 @@ use keelson_client::local_volumes::{annotate, is_shared, node_of, state_of};
 use keelson_client::storage::claim_of;
 use keelson_client::workqueue::WorkQueue;
 use keelson_client::{Cached as _, Client, DeleteOptions, ObjectKey, Patch, reference};
-use keelson_volume::mover::{self, Situation, Step};
-use keelson_volume::moves::{self, Arrival, Failure, MOVE, REQUEST, State};
+use keelson_volumes::mover::{self, Situation, Step};
+use keelson_volumes::moves::{self, Arrival, Failure, MOVE, REQUEST, State};
 use serde_json::json;
 
 use super::evictions::{self, is_bound};

@@ -1,5 +1,5 @@
 //! Rolls an image back to a snapshot, or commits the conversion of a directory, while the volume's pods are stopped.
-//! [`keelson_volume::image::Operation`] describes the protocol.
+//! [`keelson_volumes::image::Operation`] describes the protocol.
 
 mod plan;
 
@@ -13,8 +13,8 @@ use keelson_client::snapshots::VolumeSnapshot;
 use keelson_client::storage::{claim_of, volume_name};
 use keelson_client::workqueue::WorkQueue;
 use keelson_client::{Cached as _, ListOptions};
-use keelson_objects::storage::sized::ROLL_BACK_TO;
-use keelson_volume::image::OPERATION;
+use keelson_volumes::image::OPERATION;
+use keelson_volumes::storage::sized::ROLL_BACK_TO;
 
 use super::evictions;
 use super::origins::{Origin, OriginError};

@@ -4,10 +4,10 @@ use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 use keelson_client::Cached as _;
 use keelson_client::local_volumes::{path_on, state_of};
 use keelson_client::snapshots::VolumeSnapshot;
-use keelson_objects::storage::sized::{FILE_SYSTEM, Mode, OPERATION_FAILURE, ROLL_BACK_TO};
-use keelson_objects::storage::snapshots::SCHEDULED;
-use keelson_volume::Activity;
-use keelson_volume::image::{Action, OPERATION, Operation, Source};
+use keelson_volumes::Activity;
+use keelson_volumes::image::{Action, OPERATION, Operation, Source};
+use keelson_volumes::storage::sized::{FILE_SYSTEM, Mode, OPERATION_FAILURE, ROLL_BACK_TO};
+use keelson_volumes::storage::snapshots::SCHEDULED;
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
 
@@ -125,10 +125,10 @@ pub fn end(
 
 #[cfg(test)]
 mod tests {
-    use keelson_objects::storage::directories;
-    use keelson_objects::storage::sized::{Shape, is_image};
-    use keelson_volume::image::REPORT;
-    use keelson_volume::moves;
+    use keelson_volumes::image::REPORT;
+    use keelson_volumes::moves;
+    use keelson_volumes::storage::directories;
+    use keelson_volumes::storage::sized::{Shape, is_image};
 
     use super::*;
     use crate::objects::fixtures::object;
@@ -148,7 +148,7 @@ mod tests {
     fn request(cluster: &mut Cluster, snapshot: Option<&str>) -> Option<Operation> {
         cluster.annotate("data", json!({ROLL_BACK_TO: snapshot}));
         cluster.settle(plan);
-        keelson_volume::Volume::of_value(&cluster.get("pv-data")).image.operation
+        keelson_volumes::Volume::of_value(&cluster.get("pv-data")).image.operation
     }
 
     #[test]

@@ -12,9 +12,9 @@ use keelson_client::snapshots::{VolumeSnapshot, VolumeSnapshotClass, VolumeSnaps
 use keelson_client::storage::claim_of;
 use keelson_client::workqueue::WorkQueue;
 use keelson_client::{Cached, Object, Resource};
-use keelson_objects::storage::sized::PROVISIONER;
-use keelson_objects::storage::snapshots::{EVERY, GROUP};
 use keelson_routing::sources::{Watch, Watcher};
+use keelson_volumes::storage::sized::PROVISIONER;
+use keelson_volumes::storage::snapshots::{EVERY, GROUP};
 
 use super::view::View;
 use crate::framework::{Context, Error};

@@ -3,8 +3,8 @@
 
 use keelson_client::local_volumes::node_of;
 use keelson_client::snapshots::VolumeSnapshotContent;
-use keelson_objects::storage::directories::NODE;
-use keelson_objects::storage::snapshots::{FINALIZER, GIVEN_UP, SCHEDULED, parse_handle};
+use keelson_volumes::storage::directories::NODE;
+use keelson_volumes::storage::snapshots::{FINALIZER, GIVEN_UP, SCHEDULED, parse_handle};
 use serde_json::json;
 
 use super::view::{View, finalizers, has_finalizer, is_scheduled};

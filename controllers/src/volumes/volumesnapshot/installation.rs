@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use keelson_client::snapshots::{VolumeSnapshot, VolumeSnapshotClass, VolumeSnapshotContent};
-use keelson_objects::storage::sized::{CLASS, PROVISIONER};
+use keelson_volumes::storage::sized::{CLASS, PROVISIONER};
 use serde_json::{Value, json};
 
 use crate::objects::meta;

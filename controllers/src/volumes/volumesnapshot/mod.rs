@@ -1,4 +1,4 @@
-//! The snapshot controller for images. [`keelson_objects::storage::snapshots`] says what it does, and what the agents do.
+//! The snapshot controller for images. [`keelson_volumes::storage::snapshots`] says what it does, and what the agents do.
 //!
 //! Groups and schedules tie the snapshots of a namespace together, so the keys are namespaces. The empty one stands for the
 //! CustomResourceDefinitions and the default class, which are installed when the cluster has an image.
@@ -17,13 +17,13 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use caches::{CLUSTER, Caches};
 use keelson_client::workqueue::WorkQueue;
 use tokio::sync::Mutex;
 
 use super::writes::{Write, Writer};
 use crate::framework::{Context, Entry, Error, Reconciler, entry};
 use crate::objects::definitions::Definition;
-use caches::{CLUSTER, Caches};
 
 const NAME: &str = "local-volume-snapshot-controller";
 pub const ENTRY: Entry = Entry { name: NAME, prepare: |_| entry::ready(start) };

@@ -13,8 +13,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use keelson_client::snapshots::VolumeSnapshot;
 use keelson_client::storage::volume_name;
 use keelson_formats::durations;
-use keelson_objects::storage::directories::NODE;
-use keelson_objects::storage::snapshots::{EVERY, GIVEN_UP, KEEP, MAX_TOGETHER, SCHEDULED};
+use keelson_volumes::storage::directories::NODE;
+use keelson_volumes::storage::snapshots::{EVERY, GIVEN_UP, KEEP, MAX_TOGETHER, SCHEDULED};
 
 use super::view::{MAX_SNAPSHOTS, View, claim_name, group_of, is_scheduled, together};
 use crate::objects::meta;

@@ -8,9 +8,9 @@ use keelson_client::reference;
 use keelson_client::snapshots::{
     ContentSource, ContentSpec, VolumeSnapshot, VolumeSnapshotClass, VolumeSnapshotContent,
 };
-use keelson_objects::storage::directories::NODE;
-use keelson_objects::storage::sized::PROVISIONER;
-use keelson_objects::storage::snapshots::{FINALIZER, MAX_TOGETHER, SCHEDULED, TOGETHER};
+use keelson_volumes::storage::directories::NODE;
+use keelson_volumes::storage::sized::PROVISIONER;
+use keelson_volumes::storage::snapshots::{FINALIZER, MAX_TOGETHER, SCHEDULED, TOGETHER};
 use serde_json::json;
 
 use super::installation::is_default;

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use keelson_client::Object;
-use keelson_objects::storage::directories::NODE;
-use keelson_objects::storage::sized::PROVISIONER;
-use keelson_objects::storage::snapshots::{EVERY, GIVEN_UP, KEEP, TOGETHER};
-use keelson_volume::image::SOURCE;
+use keelson_volumes::image::SOURCE;
+use keelson_volumes::storage::directories::NODE;
+use keelson_volumes::storage::sized::PROVISIONER;
+use keelson_volumes::storage::snapshots::{EVERY, GIVEN_UP, KEEP, TOGETHER};
 use serde_json::json;
 
 use super::view::{MAX_SNAPSHOTS, View};

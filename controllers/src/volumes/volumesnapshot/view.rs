@@ -8,9 +8,9 @@ use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use keelson_client::snapshots::{VolumeSnapshot, VolumeSnapshotClass, VolumeSnapshotContent};
 use keelson_client::storage::volume_name;
-use keelson_objects::storage::sized::{ROLL_BACK_TO, SOURCE_NODE};
-use keelson_objects::storage::snapshots::{SCHEDULED, TOGETHER};
-use keelson_volume::image::Source;
+use keelson_volumes::image::Source;
+use keelson_volumes::storage::sized::{ROLL_BACK_TO, SOURCE_NODE};
+use keelson_volumes::storage::snapshots::{SCHEDULED, TOGETHER};
 
 use crate::objects::meta;
 use crate::objects::storage::belongs_to;

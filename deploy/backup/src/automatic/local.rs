@@ -4,9 +4,10 @@ use std::time::{Duration, Instant};
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use keelson_machine::cluster::Layout;
+use keelson_machine::files;
+use keelson_membership::keys;
 use keelson_process::next_poll;
-use keelson_supervisor::cluster::Layout;
-use keelson_supervisor::{files, keys};
 
 use super::progress::{Outcome, Progress};
 use super::{MAX_BACKUP_TIME, POLL, RESYNC, attempt};

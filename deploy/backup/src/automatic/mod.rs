@@ -10,12 +10,12 @@ mod scheduled;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use keelson_cli::{Error, Result, in_time};
-use keelson_supervisor::cluster::{Cluster, Layout};
+use keelson_machine::cluster::{Cluster, Layout};
+use keelson_terminal::{Error, Result, in_time};
+use progress::Outcome;
 
 use crate::present::Present;
 use crate::workspace;
-use progress::Outcome;
 
 const POLL: Duration = Duration::from_secs(2);
 const MAX_BACKUP_TIME: Duration = Duration::from_secs(2 * 3600);

@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use jiff::Timestamp;
-use keelson_cli::Result;
+use keelson_machine::cluster::Layout;
+use keelson_machine::files;
 use keelson_process::next_poll;
-use keelson_supervisor::cluster::Layout;
-use keelson_supervisor::files;
+use keelson_terminal::Result;
 
 use super::progress::{Outcome, Progress};
 use super::{MAX_BACKUP_TIME, POLL, RESYNC, attempt};

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::PersistentVolume;
-use keelson_backup_state::Ledger;
-use keelson_cli::{Result, in_time};
 use keelson_client::local_volumes::annotate;
 use keelson_client::{Client, ListOptions};
-use keelson_supervisor::api;
-use keelson_supervisor::cluster::Layout;
+use keelson_machine::api;
+use keelson_machine::cluster::Layout;
+use keelson_terminal::{Result, in_time};
+use keelson_volumes::backups::Ledger;
 use serde_json::json;
 
 pub const API_TIMEOUT: Duration = Duration::from_secs(60);

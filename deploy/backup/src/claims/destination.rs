@@ -4,10 +4,10 @@ use std::path::{Path, PathBuf};
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolume;
-use keelson_backup_state::{Fingerprint, Place, Saved};
-use keelson_cli::{Error, Result};
-use keelson_copier::{Copied, Kind};
-use keelson_supervisor::cluster::{Cluster, Layout};
+use keelson_machine::cluster::{Cluster, Layout};
+use keelson_terminal::{Error, Result};
+use keelson_volumes::backups::{Fingerprint, Place, Saved};
+use keelson_volumes::copier::{Copied, Kind};
 use sha2::{Digest, Sha256};
 
 use super::disks;

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use k8s_openapi::api::core::v1::PersistentVolume;
 use keelson_client::local_volumes::{image_mode, node_of};
-use keelson_supervisor::cluster::Layout;
+use keelson_machine::cluster::Layout;
 use nix::sys::stat::{major, minor};
 use nix::sys::statfs::{TMPFS_MAGIC, statfs};
 

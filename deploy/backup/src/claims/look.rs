@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use jiff::{SignedDuration, Timestamp};
-use keelson_backup_state::{ClaimReport, Ledger, Saved};
-use keelson_cli::{Result, in_time, output};
-use keelson_supervisor::cluster::Layout;
+use keelson_machine::cluster::Layout;
+use keelson_terminal::{Result, in_time, output};
+use keelson_volumes::backups::{ClaimReport, Ledger, Saved};
 
 use super::cluster::{API_TIMEOUT, Volumes, ledger_of};
 use super::destination::{Destination, own_name};

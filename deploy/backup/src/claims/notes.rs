@@ -3,10 +3,10 @@
 use std::collections::HashMap;
 
 use jiff::Timestamp;
-use keelson_backup_state::{Failure, Ledger, Saved, State};
-use keelson_cli::{Error, Result, output};
 use keelson_client::storage::claim_of;
-use keelson_supervisor::cluster::Layout;
+use keelson_machine::cluster::Layout;
+use keelson_terminal::{Error, Result, output};
+use keelson_volumes::backups::{Failure, Ledger, Saved, State};
 
 use super::cluster::{API_TIMEOUT, SHORT_TIMEOUT, Volumes, ledger_of};
 use super::destination::{Destination, Finding, place_of};

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Namespace, PersistentVolume, PersistentVolumeClaim};
-use keelson_backup_state::ClaimReport;
-use keelson_cli::{Result, in_time};
 use keelson_client::ListOptions;
 use keelson_client::storage::claim_of;
-use keelson_supervisor::api;
-use keelson_supervisor::cluster::Layout;
+use keelson_machine::api;
+use keelson_machine::cluster::Layout;
+use keelson_terminal::{Result, in_time};
+use keelson_volumes::backups::ClaimReport;
 use serde_json::json;
 
 /// Returns the state of each claim, as it is recorded.

@@ -1,10 +1,10 @@
 //! The table of the claims' states that `keelson backup` prints.
 
 use jiff::Timestamp;
-use keelson_backup_state::ClaimReport;
 use keelson_cli::history::when;
-use keelson_cli::{Result, output};
-use keelson_supervisor::cluster::Layout;
+use keelson_machine::cluster::Layout;
+use keelson_terminal::{Result, output};
+use keelson_volumes::backups::ClaimReport;
 
 use super::cluster::{API_TIMEOUT, SHORT_TIMEOUT, Volumes};
 use super::look::look_at_own_directories;

@@ -1,8 +1,8 @@
 //! Sets a schedule, changes it, or turns it off. A change keeps what it does not name.
 
-use keelson_cli::{Error, Result, output, say};
-use keelson_supervisor::cluster::{Cluster, Layout};
-use keelson_supervisor::files;
+use keelson_machine::cluster::{Cluster, Layout};
+use keelson_machine::files;
+use keelson_terminal::{Error, Result, output, say};
 
 use super::{NONE, Options, next, show};
 use crate::retention::Periods;

@@ -1,7 +1,7 @@
 //! `keelson backup list`: the backups in a directory or a bucket, for somebody who has nothing else.
 
-use keelson_cli::{Error, Result, output};
-use keelson_supervisor::cluster::Layout;
+use keelson_machine::cluster::Layout;
+use keelson_terminal::{Error, Result, output};
 
 use crate::objects::Objects;
 use crate::passphrase::Passphrases;

@@ -10,16 +10,15 @@ mod show;
 mod verify;
 mod verify_volumes;
 
-use keelson_cli::{Error, Result, output};
-use keelson_supervisor::cluster::{Cluster, Layout};
-use keelson_supervisor::machine;
-use keelson_supervisor::processes::supervisor;
-
-use crate::{local, trial};
-use options::{Action, Local};
-
+use keelson_machine::cluster::{Cluster, Layout};
+use keelson_machine::host;
+use keelson_machine::processes::supervisor;
+use keelson_terminal::{Error, Result, output};
 pub use newest::newest_good;
 pub use options::Options;
+use options::{Action, Local};
+
+use crate::{local, trial};
 
 const NONE: &str = "No automatic backups are scheduled. To begin: keelson backup DIRECTORY --every 6h";
 
@@ -36,7 +35,7 @@ pub async fn backup(layout: &Layout, options: Options) -> Result<()> {
         }
         None => {}
     }
-    machine::need_root()?;
+    host::need_root()?;
     options.supervisor.into_iter().try_for_each(end_with)?;
     Cluster::demand(layout)?.require_server("take backups on a server of the cluster")?;
     trial::refuse(&Cluster::demand(layout)?)?;

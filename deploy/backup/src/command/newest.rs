@@ -4,11 +4,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use keelson_cli::{Error, Result, in_time};
 use keelson_formats::terminal::quoted;
-use keelson_supervisor::cluster::{Cluster, Layout};
-use keelson_supervisor::kept;
-use keelson_supervisor::{files, incarnation};
+use keelson_machine::cluster::{Cluster, Layout};
+use keelson_machine::{files, kept};
+use keelson_membership::incarnation;
+use keelson_terminal::{Error, Result, in_time};
 
 use crate::catalog::Catalog;
 use crate::passphrase::Passphrases;

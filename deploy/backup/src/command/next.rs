@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use keelson_cli::{Error, Result, output, say};
-use keelson_supervisor::cluster::{Cluster, Layout};
+use keelson_machine::cluster::{Cluster, Layout};
+use keelson_terminal::{Error, Result, output, say};
 
 use super::NONE;
 use crate::schedule::record::{self, View};

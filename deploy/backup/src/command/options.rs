@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use clap::{ArgGroup, Args, Subcommand, ValueEnum, value_parser};
 use jiff::SignedDuration;
-use keelson_cli::Result;
 use keelson_formats::durations;
 use keelson_formats::quantity::Quantity;
+use keelson_terminal::Result;
 
 use crate::source::Access;
 use crate::{passphrase, volumes};

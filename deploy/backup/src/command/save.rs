@@ -1,8 +1,8 @@
 //! `keelson backup FILE`: one backup, taken by hand.
 
-use keelson_cli::{Error, Result, output, say};
 use keelson_formats::terminal::quoted;
-use keelson_supervisor::cluster::Layout;
+use keelson_machine::cluster::Layout;
+use keelson_terminal::{Error, Result, output, say};
 
 use super::Options;
 use crate::objects::Objects;

@@ -1,8 +1,8 @@
 //! `keelson backup` alone: the automatic backups, as they are at their locations now.
 
-use keelson_cli::{Error, Result, output};
-use keelson_supervisor::cluster::Layout;
-use keelson_supervisor::incarnation;
+use keelson_machine::cluster::Layout;
+use keelson_membership::incarnation;
+use keelson_terminal::{Error, Result, output};
 
 use super::{NONE, next};
 use crate::catalog::Catalog;

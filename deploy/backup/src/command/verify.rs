@@ -2,9 +2,10 @@
 
 use std::path::Path;
 
-use keelson_cli::{Error, Result, output, say};
-use keelson_supervisor::cluster::Layout;
-use keelson_supervisor::files::{self, relocate};
+use keelson_machine::cluster::Layout;
+use keelson_machine::files;
+use keelson_machine::files::relocate;
+use keelson_terminal::{Error, Result, output, say};
 
 use super::save::STALE;
 use super::verify_volumes;

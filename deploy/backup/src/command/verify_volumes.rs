@@ -1,7 +1,7 @@
 //! Reads all data of a backup's volumes and images.
 
-use keelson_cli::{Error, Result, output};
-use keelson_supervisor::cluster::Layout;
+use keelson_machine::cluster::Layout;
+use keelson_terminal::{Error, Result, output};
 
 use crate::Shelf;
 use crate::claims::note_verified;

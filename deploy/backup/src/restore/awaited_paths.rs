@@ -3,10 +3,10 @@
 //! The cluster starts before its volumes are restored. A pod would otherwise fill an empty directory, or create a missing hostPath,
 //! and the restore never writes over data.
 
-use keelson_cli::Result;
-use keelson_copier::AWAITED;
-use keelson_supervisor::cluster::{Cluster, Layout};
-use keelson_supervisor::files;
+use keelson_machine::cluster::{Cluster, Layout};
+use keelson_machine::files;
+use keelson_terminal::Result;
+use keelson_volumes::copier::AWAITED;
 
 use crate::volumes::{Contents, Record};
 

@@ -1,8 +1,8 @@
 //! Fits the cluster of a backup to the machine on which it is restored, as its only server.
 
-use keelson_cli::{Error, Result, say};
-use keelson_supervisor::cluster::{Cluster, Layout, Network, servers};
-use keelson_supervisor::{files, machine};
+use keelson_machine::cluster::{Cluster, Layout, Network, servers};
+use keelson_machine::{files, host};
+use keelson_terminal::{Error, Result, say};
 
 /// `draft` has the backup's files.
 pub fn fit(
@@ -10,7 +10,7 @@ pub fn fit(
     draft: &Layout,
     cluster: &mut Cluster,
     name: Option<&String>,
-    addresses: &machine::Addresses,
+    addresses: &host::Addresses,
 ) -> Result<()> {
     let before = cluster.clone();
     (cluster.founders, cluster.recovering, cluster.recovering_store) = (Some(1), None, None);
@@ -23,7 +23,7 @@ pub fn fit(
         rename(cluster, name)?;
         cluster.rename_flags(&before);
     }
-    if !cluster.address.is_some_and(machine::is_here) {
+    if !cluster.address.is_some_and(host::is_here) {
         // Workers behind NAT would be sent to this machine's private address, and could not be called back from there.
         let must_be_given = cluster.networking.is_encrypted() && addresses.advertise_address.is_none();
         if let Some(public) = cluster.advertise_address.filter(|_| must_be_given) {
@@ -34,12 +34,12 @@ pub fn fit(
         }
         (cluster.address, cluster.address_is_given, cluster.advertise_address) = (None, false, None);
     }
-    if !cluster.second_address.is_some_and(machine::is_here) {
+    if !cluster.second_address.is_some_and(host::is_here) {
         (cluster.second_address, cluster.second_address_is_given) = (None, false);
     }
     // With its cable unplugged, the machine of the backup could not hold the address either, and keeps it.
     let unholdable =
-        cluster.virtual_ip.filter(|address| cluster.address.is_none() && keelson_failover::check(*address).is_err());
+        cluster.virtual_ip.filter(|address| cluster.address.is_none() && keelson_virtual_ip::check(*address).is_err());
     cluster.virtual_ip = cluster.virtual_ip.filter(|_| unholdable.is_none());
     // The address is not chosen by the way to servers that are lost.
     servers::replace(draft, &[], 0)?;
@@ -81,7 +81,7 @@ fn rename(cluster: &mut Cluster, name: String) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use keelson_supervisor::cluster::networking::Encryption;
+    use keelson_machine::cluster::networking::Encryption;
 
     use super::*;
 
@@ -92,7 +92,7 @@ mod tests {
         (cluster.address, cluster.advertise_address) = (Some([203, 0, 113, 5].into()), Some([203, 0, 113, 10].into()));
         cluster.networking.encryption = Some(Encryption { revision: 1, enabled: true });
         let error =
-            fit(&layout, &layout, &mut cluster, None, &machine::Addresses::default()).expect_err("it has to be given");
+            fit(&layout, &layout, &mut cluster, None, &host::Addresses::default()).expect_err("it has to be given");
         assert!(error.to_string().contains("203.0.113.10"), "{error}");
     }
 }

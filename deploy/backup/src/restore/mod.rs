@@ -13,20 +13,20 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use keelson_cli::history::start_namespace;
-use keelson_cli::{Error, Result, output, say};
-use keelson_supervisor::cluster::{self, Cluster, Layout, Mark, Network};
-use keelson_supervisor::files::{self, relocate};
-use keelson_supervisor::incarnation::{self, Cause, Serving, Signed, number};
-use keelson_supervisor::machine::slot;
-use keelson_supervisor::processes::{self, supervisor};
-use keelson_supervisor::{keys, machine, store};
+use keelson_machine::cluster::{Cluster, Layout, Mark, Network};
+use keelson_machine::files::relocate;
+use keelson_machine::host::slot;
+use keelson_machine::processes::supervisor;
+use keelson_machine::{cluster, files, host, processes, store};
+use keelson_membership::incarnation::{Cause, Serving, Signed, number};
+use keelson_membership::{incarnation, keys};
+use keelson_terminal::{Error, Result, output, say};
 
 use crate::retention::Name;
 use crate::schedule::record::View;
 use crate::source::{Access, Source};
-use crate::trial;
 use crate::volumes::{Contents, pushed};
-use crate::{archive, contents, verify};
+use crate::{archive, contents, trial, verify};
 
 const TRIAL_ENCRYPTION: &str = "encryption-of-the-backup.yaml";
 const STILL_RUNS: &str = "to look at the backup beside it, add --trial; to put the backup in its place, with the loss of all that \
@@ -69,7 +69,7 @@ pub struct RestoreOptions {
     node_name: Option<String>,
 
     #[command(flatten)]
-    addresses: machine::Addresses,
+    addresses: host::Addresses,
 
     #[command(flatten)]
     parts: parts::Options,
@@ -110,7 +110,7 @@ pub async fn restore(
     up: impl Future<Output = Result<()>>,
     report: impl AsyncFnOnce(&[&str]) -> Result<()>,
 ) -> Result<()> {
-    machine::need_root()?;
+    host::need_root()?;
     if let Some(namespace) = &options.start {
         Cluster::demand(layout)?.require_server("start the namespace on a server of the cluster")?;
         return start_namespace(&pushed::connect(layout).await?, namespace).await;

@@ -6,9 +6,10 @@
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use keelson_cli::{Error, Result, say};
-use keelson_supervisor::cluster::{Cluster, Flags, Layout};
-use keelson_supervisor::{files, keys};
+use keelson_machine::cluster::{Cluster, Flags, Layout};
+use keelson_machine::files;
+use keelson_membership::keys;
+use keelson_terminal::{Error, Result, say};
 
 use crate::archive::{self, ELSEWHERE};
 use crate::{Index, Missing, contents, snapshot, verify};
@@ -118,7 +119,7 @@ fn rebase(cluster: &mut Cluster, from: &Path, to: &Path) {
 
 #[cfg(test)]
 mod tests {
-    use keelson_supervisor::cluster::Network;
+    use keelson_machine::cluster::Network;
 
     use super::*;
 

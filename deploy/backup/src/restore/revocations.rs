@@ -1,12 +1,13 @@
 //! Carries the revocations of the stores that a restore replaces into the restored one, before any API server reads that.
 
-use keelson_cli::{Result, say};
+use keelson_machine::cluster::{Cluster, Layout};
+use keelson_machine::pki::Certificate;
+use keelson_machine::{files, pki};
+use keelson_membership::certs::{revoked, surviving};
+use keelson_membership::incarnation;
+use keelson_membership::incarnation::Serving;
 use keelson_process::identity::revocation::Entry;
-use keelson_supervisor::certs::{revoked, surviving};
-use keelson_supervisor::cluster::{Cluster, Layout};
-use keelson_supervisor::files;
-use keelson_supervisor::incarnation::{self, Serving};
-use keelson_supervisor::pki::{self, Certificate};
+use keelson_terminal::{Result, say};
 
 use crate::archive;
 

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use jiff::SignedDuration;
-use keelson_volume::lineage::{Lineage, Verdict};
+use keelson_volumes::lineage::{Lineage, Verdict};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 

@@ -2,13 +2,13 @@
 
 use std::collections::{HashMap, HashSet};
 
-use keelson_volume::lineage::Lineage;
+use keelson_volumes::lineage::Lineage;
 use serde::{Deserialize, Serialize};
 
 /// What retention has to know of a backup.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Summary {
-    /// The [ID](keelson_supervisor::incarnation::cluster_id) of its cluster.
+    /// The [ID](keelson_membership::incarnation::cluster_id) of its cluster.
     pub cluster: String,
     /// The ID of the store, which a restore of the cluster changes.
     pub store: u64,

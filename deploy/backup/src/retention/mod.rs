@@ -10,10 +10,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::Offset;
-use serde::{Deserialize, Serialize};
-
 use last_copies::last_copies;
 pub use last_copies::{SavedCopy, Summary, Volume};
+use serde::{Deserialize, Serialize};
 
 pub const PREFIX: &str = "keelson_";
 const TIME: &str = "%Y%m%dT%H%M%SZ";
@@ -182,7 +181,7 @@ fn by_rules<'a>(backups: &[&'a Backup], last: u16, periods: Periods) -> Vec<&'a 
 #[cfg(test)]
 mod tests {
     use jiff::SignedDuration;
-    use keelson_volume::lineage::Lineage;
+    use keelson_volumes::lineage::Lineage;
 
     use super::*;
 

@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use keelson_cli::{Error, Result};
-use keelson_supervisor::files;
+use keelson_machine::files;
+use keelson_terminal::{Error, Result};
 use object_store::aws::AmazonS3Builder;
 use serde::{Deserialize, Serialize};
 

@@ -16,23 +16,22 @@ use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use checksums::Checksums;
 use clap::Args;
+use credentials::Credentials;
+pub use credentials::{Keys, lasting};
 use futures::StreamExt;
-use keelson_cli::{Error, Result};
+use keelson_terminal::{Error, Result};
 use object_store::aws::AmazonS3Builder;
 use object_store::multipart::MultipartStore;
 use object_store::path::Path as Key;
 use object_store::{ObjectStoreExt, RetryConfig, RetryError};
 use reqwest::{StatusCode, Url};
 use serde::{Deserialize, Serialize};
-
-use super::workspace::temporary;
-use checksums::Checksums;
-use credentials::Credentials;
+pub use session::Session;
 use transport::Transport;
 
-pub use credentials::{Keys, lasting};
-pub use session::Session;
+use super::workspace::temporary;
 
 /// A larger file is uploaded in parts of this size. S3 takes 10,000 parts.
 const PART_BYTES: u64 = 8 << 20;
@@ -136,8 +135,7 @@ impl Bucket {
     pub fn copy_files(&mut self) {
         self.credentials.copy_file();
         for file in &self.ca_files {
-            if let Some(text) = keelson_supervisor::files::text(file).ok().filter(|it| it.len() <= MAX_COPIED_CA_BYTES)
-            {
+            if let Some(text) = keelson_machine::files::text(file).ok().filter(|it| it.len() <= MAX_COPIED_CA_BYTES) {
                 self.ca_copies.insert(file.clone(), text);
             }
         }

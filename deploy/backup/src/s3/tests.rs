@@ -5,7 +5,7 @@ use std::net::TcpListener;
 use std::sync::mpsc::{Receiver, channel};
 
 use clap::Parser;
-use keelson_cli::Result;
+use keelson_terminal::Result;
 
 use super::*;
 

@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use keelson_cli::{Error, Result};
+use keelson_terminal::{Error, Result};
 use keelson_tls::Bundle;
 use keelson_tls::x509::{Purpose, check_validity, parse};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};

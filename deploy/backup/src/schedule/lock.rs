@@ -7,9 +7,9 @@ use std::fs::File;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use keelson_cli::{Error, Result, output};
-use keelson_supervisor::cluster::{Cluster, Layout};
-use keelson_supervisor::store::key;
+use keelson_machine::cluster::{Cluster, Layout};
+use keelson_machine::store::key;
+use keelson_terminal::{Error, Result, output};
 use nix::fcntl::Flock;
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;

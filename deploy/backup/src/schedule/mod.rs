@@ -13,15 +13,14 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
-use keelson_cli::Result;
 use keelson_formats::terminal::quoted;
+use keelson_terminal::Result;
+pub use lock::Lock;
 use serde::{Deserialize, Serialize};
 
 use crate::retention::{Name, PREFIX, Periods};
 use crate::shelf::Shelf;
 use crate::volumes;
-
-pub use lock::Lock;
 
 const RETRY_PARTIAL: Duration = Duration::from_secs(15 * 60);
 const MIN_GRACE: Duration = Duration::from_secs(20);

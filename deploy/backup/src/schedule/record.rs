@@ -7,10 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use jiff::{SignedDuration, Timestamp};
-use keelson_cli::{Error, Result};
-use keelson_supervisor::cluster::{Cluster, Layout};
-use keelson_supervisor::store::SealedKey;
-use keelson_supervisor::{files, incarnation, keys};
+use keelson_machine::cluster::{Cluster, Layout};
+use keelson_machine::files;
+use keelson_machine::store::SealedKey;
+use keelson_membership::{incarnation, keys};
+use keelson_terminal::{Error, Result};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 

@@ -3,9 +3,9 @@
 
 use std::convert::Infallible;
 
-use keelson_cli::{Result, output};
-use keelson_supervisor::cluster::{Cluster, Layout};
-use keelson_supervisor::incarnation;
+use keelson_machine::cluster::{Cluster, Layout};
+use keelson_membership::incarnation;
+use keelson_terminal::{Result, output};
 
 use super::record::{self, View};
 use super::{Partial, Schedule, State, writer};

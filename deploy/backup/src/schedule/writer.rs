@@ -4,9 +4,9 @@
 //! location has a marker that says which store has last written there, and when.
 
 use jiff::Timestamp;
-use keelson_cli::{Error, Result};
-use keelson_supervisor::cluster::{Cluster, Layout};
-use keelson_supervisor::incarnation;
+use keelson_machine::cluster::{Cluster, Layout};
+use keelson_membership::incarnation;
+use keelson_terminal::{Error, Result};
 use serde::{Deserialize, Serialize};
 
 use super::Schedule;

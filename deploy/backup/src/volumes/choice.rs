@@ -8,11 +8,11 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use keelson_client::annotation;
 use keelson_client::local_volumes::node_of;
 use keelson_client::storage::{claim_behind, claim_of};
-use keelson_copier::COPIES_PATHS;
 use keelson_formats::durations;
-use keelson_objects::storage::PROVISIONED_BY;
-use keelson_objects::storage::backups::{self, BACKUP, LAST_BACKUP, MAX_PAUSE};
-use keelson_objects::storage::directories::PROVISIONER;
+use keelson_volumes::copier::COPIES_PATHS;
+use keelson_volumes::storage::backups::{BACKUP, LAST_BACKUP, MAX_PAUSE};
+use keelson_volumes::storage::directories::PROVISIONER;
+use keelson_volumes::storage::{PROVISIONED_BY, backups};
 
 use super::record::Record;
 
@@ -163,8 +163,8 @@ pub fn max_pause(group: &[Record], default: Duration) -> Duration {
 
 #[cfg(test)]
 mod tests {
-    use keelson_copier::Key;
-    use keelson_objects::storage::directories::NODE;
+    use keelson_volumes::copier::Key;
+    use keelson_volumes::storage::directories::NODE;
     use serde_json::{Value, from_value, json};
 
     use super::*;

@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use keelson_cli::{Error, Result, output};
-use keelson_copier::Copied;
-use keelson_supervisor::files;
+use keelson_machine::files;
+use keelson_terminal::{Error, Result, output};
+use keelson_volumes::copier::Copied;
 use serde::{Deserialize, Serialize};
 
 use super::pushed::SavedImage;

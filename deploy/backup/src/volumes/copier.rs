@@ -8,15 +8,15 @@ use std::time::{Duration, Instant};
 
 use futures::{StreamExt as _, TryStreamExt as _};
 use k8s_openapi::api::core::v1::Node;
-use keelson_cli::output::size;
-use keelson_cli::{Error, Result, in_time, say};
-use keelson_copier::{ARGUMENT, Fill, Inspection, Job, Message, PathInspection, Response, frame};
-use keelson_supervisor::cluster::Layout;
-use keelson_supervisor::pki::Pairs;
-use keelson_supervisor::{api, files, machine};
+use keelson_grpc::volumes::Piece;
+use keelson_grpc::volumes::volumes_client::VolumesClient;
+use keelson_machine::cluster::Layout;
+use keelson_machine::pki::Pairs;
+use keelson_machine::{api, files, host};
+use keelson_terminal::output::size;
+use keelson_terminal::{Error, Result, in_time, say};
 use keelson_tls::Bundle;
-use keelson_wire::volumes::Piece;
-use keelson_wire::volumes::volumes_client::VolumesClient;
+use keelson_volumes::copier::{ARGUMENT, Fill, Inspection, Job, Message, PathInspection, Response, frame};
 use serde::de::DeserializeOwned;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_util::io::{ReaderStream, StreamReader};
@@ -80,7 +80,7 @@ impl Agent {
         self.run(volume, &Job::Has { name: volume.to_owned(), inspect: Some(fill) }, &mut []).await
     }
 
-    /// Asks the node what it has at the path of a hand-made volume. The node must have [`keelson_copier::COPIES_PATHS`].
+    /// Asks the node what it has at the path of a hand-made volume. The node must have [`keelson_volumes::copier::COPIES_PATHS`].
     pub async fn inspect_path(&self, path: &str) -> Result<PathInspection> {
         self.run(path, &Job::InspectPath { path: path.to_owned() }, &mut []).await
     }
@@ -128,7 +128,7 @@ pub async fn run_here<T: DeserializeOwned>(
     repository: &mut Repository<'_>,
     folder: Option<&Path>,
 ) -> Result<T> {
-    let binary = machine::component("nodeagent")?;
+    let binary = host::component("nodeagent")?;
     let start = || {
         let (own, other) = std::os::unix::net::UnixStream::pair()?;
         own.set_nonblocking(true)?;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use keelson_cli::{Error, Result};
-use keelson_copier::{Job, Kind};
+use keelson_terminal::{Error, Result};
+use keelson_volumes::copier::{Job, Kind};
 
 use super::contents::Contents;
 use super::copier::run_here;

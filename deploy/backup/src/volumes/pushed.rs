@@ -9,15 +9,15 @@ use std::time::Duration;
 use aws_lc_rs::hmac;
 use k8s_openapi::api::core::v1::ConfigMap;
 use keelson_cli::images::Api;
-use keelson_cli::output::size;
-use keelson_cli::remote::{self, Remote};
-use keelson_cli::{Error, Result, in_time, say};
-use keelson_copier::Key;
-use keelson_images::protocol::CHUNK_BYTES;
-use keelson_images::{Blob, Hasher, Image, Walk, catalog};
-use keelson_supervisor::api;
-use keelson_supervisor::cluster::Layout;
-use keelson_supervisor::files::seal;
+use keelson_machine::api;
+use keelson_machine::cluster::Layout;
+use keelson_machine::files::seal;
+use keelson_pushed_images::protocol::CHUNK_BYTES;
+use keelson_pushed_images::{Blob, Hasher, Image, Walk, catalog};
+use keelson_remote::Remote;
+use keelson_terminal::output::size;
+use keelson_terminal::{Error, Result, in_time, say};
+use keelson_volumes::copier::Key;
 use serde::{Deserialize, Serialize};
 
 use super::repository::DAMAGED;
@@ -39,7 +39,8 @@ pub struct SavedImage {
 }
 
 pub async fn connect(layout: &Layout) -> Result<Remote> {
-    Remote::connect(&remote::Options { kubeconfig: Some(layout.kubeconfig("admin")), ..Default::default() }).await
+    Remote::connect(&keelson_remote::Options { kubeconfig: Some(layout.kubeconfig("admin")), ..Default::default() })
+        .await
 }
 
 pub(super) async fn take(

@@ -4,10 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};
-use keelson_cli::{Error, Result, output};
-use keelson_copier::Kind;
-use keelson_supervisor::cluster::Layout;
-use keelson_supervisor::files;
+use keelson_machine::cluster::Layout;
+use keelson_machine::files;
+use keelson_terminal::{Error, Result, output};
+use keelson_volumes::copier::Kind;
 
 use super::contents::Contents;
 use super::record::Record;

@@ -2,13 +2,13 @@
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
-use keelson_cli::output::{size, warn};
-use keelson_cli::{Error, Result};
 use keelson_client::annotation;
 use keelson_client::placement::matches_term;
-use keelson_copier::{Consistency, Copied, Damage, Job, Key, Size, Survey};
-use keelson_objects::storage::PROVISIONED_BY;
-use keelson_objects::storage::directories::{NODE, PROVISIONER};
+use keelson_terminal::output::{size, warn};
+use keelson_terminal::{Error, Result};
+use keelson_volumes::copier::{Consistency, Copied, Damage, Job, Key, Size, Survey};
+use keelson_volumes::storage::PROVISIONED_BY;
+use keelson_volumes::storage::directories::{NODE, PROVISIONER};
 use serde::{Deserialize, Serialize};
 
 use super::copier::run_here;

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use aws_lc_rs::digest;
-use keelson_cli::{Error, Result};
-use keelson_copier::{File, Kind, Request};
+use keelson_terminal::{Error, Result};
+use keelson_volumes::copier::{File, Kind, Request};
 
 use crate::objects::Objects;
 

@@ -7,10 +7,10 @@
 use std::path::PathBuf;
 
 use aws_lc_rs::hmac;
-use keelson_cli::{Error, Result};
-use keelson_copier::Key;
-use keelson_supervisor::cluster::{Cluster, Layout};
-use keelson_supervisor::files;
+use keelson_machine::cluster::{Cluster, Layout};
+use keelson_machine::files;
+use keelson_terminal::{Error, Result};
+use keelson_volumes::copier::Key;
 
 use crate::workspace;
 

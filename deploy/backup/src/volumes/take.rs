@@ -5,13 +5,13 @@ use std::time::{Duration, Instant};
 
 use futures::StreamExt as _;
 use k8s_openapi::api::core::v1::{Namespace, Node, PersistentVolume, PersistentVolumeClaim, Pod};
-use keelson_cli::{Error, Result, in_time, retry, say};
 use keelson_client::local_volumes::{node_of, state_of};
 use keelson_client::{Client, ListOptions};
-use keelson_copier::{Copied, Job, Occupancy, PathInspection, Source};
-use keelson_supervisor::api;
-use keelson_supervisor::cluster::Layout;
-use keelson_volume::State;
+use keelson_machine::api;
+use keelson_machine::cluster::Layout;
+use keelson_terminal::{Error, Result, in_time, retry, say};
+use keelson_volumes::State;
+use keelson_volumes::copier::{Copied, Job, Occupancy, PathInspection, Source};
 use serde::{Deserialize, Serialize};
 
 use super::choice::{self, Choice};

@@ -5,9 +5,8 @@ pub mod plan;
 mod policies;
 pub mod why;
 
+use keelson_terminal::{Error, Result};
 use serde::Deserialize;
-
-use crate::error::{Error, Result};
 
 /// An object as reports name it.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Deserialize)]

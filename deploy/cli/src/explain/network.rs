@@ -1,13 +1,13 @@
 //! `keelson network flows`: who has talked to whom.
 
 use clap::Subcommand;
+use keelson_remote::{Remote, keelson_path};
+use keelson_terminal::output::Format;
+use keelson_terminal::{Error, Result, output};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::policies::{self, End, Flow};
-use crate::error::{Error, Result};
-use crate::output::{self, Format};
-use crate::remote::{self, Remote, keelson_path};
 
 const GAP: &str = "Some pods are older than the counts, which a reboot or a reload of a node's firewall empties. Their earlier connections are missing.";
 
@@ -34,7 +34,7 @@ struct Report {
     warnings: Vec<String>,
 }
 
-pub async fn network(options: &remote::Options, Action::Flows { policies }: Action) -> Result<()> {
+pub async fn network(options: &keelson_remote::Options, Action::Flows { policies }: Action) -> Result<()> {
     let remote = Remote::connect(options).await?;
     let namespace = if policies { &remote.namespace } else { options.namespace.as_deref().unwrap_or_default() };
     let received: Value = remote.get(&keelson_path("flows", &[("namespace", namespace)])).await?;

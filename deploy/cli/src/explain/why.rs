@@ -3,13 +3,13 @@
 use std::net::{IpAddr, SocketAddr};
 
 use clap::Args;
+use keelson_remote::{Remote, keelson_path};
+use keelson_terminal::output::Format;
+use keelson_terminal::{Error, Result, output};
 use serde::Deserialize;
 use serde_json::Value;
 
 use super::Ref;
-use crate::error::{Error, Result};
-use crate::output::{self, Format};
-use crate::remote::{self, Remote, keelson_path};
 
 /// Causes that are shown in full. Further ones get a line each.
 const IN_FULL: usize = 3;
@@ -90,7 +90,7 @@ pub fn show(report: &Value, format: Format) -> Result<()> {
     }
 }
 
-pub async fn fetch(common: &remote::Options, options: &Options) -> Result<Value> {
+pub async fn fetch(common: &keelson_remote::Options, options: &Options) -> Result<Value> {
     let remote = Remote::connect(common).await?;
     let path = match (&options.object, options.from.as_ref().zip(options.to.as_ref())) {
         (Some(object), _) => {

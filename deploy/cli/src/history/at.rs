@@ -12,15 +12,14 @@ use clap::Args;
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use hyper::{Method, Request, StatusCode, header};
+use keelson_remote::Remote;
+use keelson_terminal::{Error, Result, platform};
 use rustls::pki_types::PrivateKeyDer;
 use serde_json::{Value, json};
 use tokio_rustls::TlsAcceptor;
 
 use super::when;
-use crate::error::{Error, Result};
 use crate::loopback::{self, Listener, Response};
-use crate::platform;
-use crate::remote::{self, Remote};
 
 /// With one of these the command would speak to the present.
 const OTHER_SERVER: [&str; 3] = ["--kubeconfig", "--server", "--kube-apiserver"];
@@ -47,7 +46,7 @@ pub struct AtOptions {
     command: Vec<OsString>,
 }
 
-pub async fn at(common: &remote::Options, options: &AtOptions) -> Result<()> {
+pub async fn at(common: &keelson_remote::Options, options: &AtOptions) -> Result<()> {
     let is_flag = |argument: &&OsString| {
         let argument = argument.to_string_lossy();
         OTHER_SERVER.contains(&argument.split('=').next().unwrap_or_default())
@@ -62,7 +61,7 @@ pub async fn at(common: &remote::Options, options: &AtOptions) -> Result<()> {
         Err(_) => when::parse(&options.time, &jiff::Zoned::now())?.to_string(),
     };
     // A gap is reported once, here, and not by each of the command's requests.
-    remote.get::<Value>(&remote::keelson_path("history/moment", &[("at", &moment)])).await?;
+    remote.get::<Value>(&keelson_remote::keelson_path("history/moment", &[("at", &moment)])).await?;
 
     let listener = Listener::bind(0).await?;
     let (tls, certificate) = self_signed().map_err(|error| Error::tried("make a certificate", error))?;

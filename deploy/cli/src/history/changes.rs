@@ -3,15 +3,15 @@
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use clap::Args;
+use keelson_remote::Remote;
+use keelson_terminal::output::Format;
+use keelson_terminal::{Error, Result, output};
 use reqwest::Method;
 use serde::Deserialize;
 use serde_json::Value;
 
 use super::named::Named;
 use super::when;
-use crate::error::{Error, Result};
-use crate::output::{self, Format};
-use crate::remote::{self, Remote};
 
 /// Of a new object, and of a text that has changed. `-o json` has everything.
 const NEW_FIELDS: usize = 12;
@@ -90,7 +90,7 @@ struct Field {
     hidden: bool,
 }
 
-pub async fn history(common: &remote::Options, options: &Options) -> Result<()> {
+pub async fn history(common: &keelson_remote::Options, options: &Options) -> Result<()> {
     let remote = Remote::connect(common).await?;
     let mut named = match &options.object {
         Some(object) => Named::resolve(&remote, object).await?,
@@ -123,7 +123,7 @@ pub async fn history(common: &remote::Options, options: &Options) -> Result<()> 
     output::lines(draw(&changes, is_one, since.as_deref()))
 }
 
-async fn forget(remote: &Remote, named: &Named, common: &remote::Options) -> Result<()> {
+async fn forget(remote: &Remote, named: &Named, common: &keelson_remote::Options) -> Result<()> {
     let response: Value = remote.call(Method::POST, &named.route("history/forget", &[]), None).await?;
     if common.output == Format::Json {
         return output::json(&response);

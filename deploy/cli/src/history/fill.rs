@@ -1,7 +1,9 @@
 //! Creates the objects that a backup has of a namespace, as `undelete` creates those of the history.
 
 use keelson_objects::meta;
-use keelson_objects::storage::kept::UNDELETED_FROM;
+use keelson_remote::Remote;
+use keelson_terminal::{Result, output};
+use keelson_volumes::storage::kept::UNDELETED_FROM;
 use serde_json::Value;
 
 use super::mentions::Original;
@@ -10,9 +12,6 @@ use super::outcome::{Outcome, report};
 use super::restore::Restorer;
 use super::revive::{self, Fate};
 use super::stopped;
-use crate::error::Result;
-use crate::output;
-use crate::remote::{self, Remote};
 
 /// The type of the Secrets in which Helm keeps a release's manifests, with their namespace.
 const HELM_RELEASE: &str = "helm.sh/release.v1";
@@ -22,7 +21,7 @@ const HELM_NAMESPACE: &str = "meta.helm.sh/release-namespace";
 ///
 /// A copy is [stopped], and the fields that still name the original are listed.
 pub async fn fill_namespace(
-    common: &remote::Options,
+    common: &keelson_remote::Options,
     original: &str,
     namespace: &str,
     objects: Vec<Value>,

@@ -3,14 +3,14 @@
 //! A write makes its sender the manager of all that it sets, whatever `managedFields` it sends. Helm and `kubectl apply --server-side`
 //! would then meet conflicts, and remove nothing. So a second write follows, which changes `managedFields` alone.
 
-use keelson_objects::managed_fields::FieldSet;
+use keelson_objects::field_set::FieldSet;
 use keelson_objects::meta;
+use keelson_remote::Remote;
+use keelson_terminal::Result;
 use reqwest::{Method, StatusCode};
 use serde_json::{Value, json};
 
 use super::named::{Named, Writer};
-use crate::error::Result;
-use crate::remote::Remote;
 
 /// Controllers may write the object's status between a read and an update.
 pub const ATTEMPTS: usize = 10;

@@ -1,12 +1,11 @@
 //! The object that a command is about, and requests for objects that came from the history.
 
+use keelson_remote::{Remote, Target};
+use keelson_terminal::{Error, Result};
 use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
 use reqwest::{Method, StatusCode, Url};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-
-use crate::error::{Error, Result};
-use crate::remote::{self, Remote, Target};
 
 /// The error is the server's.
 pub type Response = Result<Value, (StatusCode, Error)>;
@@ -29,7 +28,7 @@ pub struct Named {
 impl Named {
     /// KIND/NAME, or KIND for all of its objects. A kind whose definition is gone is known by its full name, `plural.group`.
     pub async fn resolve(remote: &Remote, object: &str) -> Result<Named> {
-        let (kind, name) = if object.contains('/') { remote::split_object(object)? } else { (object, "") };
+        let (kind, name) = if object.contains('/') { keelson_remote::split_object(object)? } else { (object, "") };
         let name = name.to_owned();
         match (remote.resolve(&format!("{kind}/any")).await, kind.split_once('.')) {
             (Ok(target), _) => Ok(Named { name, ..Named::of(target) }),
@@ -57,7 +56,7 @@ impl Named {
     pub fn route(&self, route: &str, more: &[(&str, &str)]) -> String {
         let Named { group, resource, namespace, name } = self;
         let own = [("group", &**group), ("resource", resource), ("namespace", namespace), ("name", name)];
-        remote::keelson_path(route, &[&own, more].concat())
+        keelson_remote::keelson_path(route, &[&own, more].concat())
     }
 
     /// Its path in the version that `object` is of; for a POST, that of its collection.
@@ -80,7 +79,7 @@ impl Named {
             _ => (format!("{}?{query}", self.path(&method, object)), object.to_string().into_bytes()),
         };
         let headers = HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("application/json"))]);
-        Ok(remote::with_status(&path, remote.send(method, &path, headers, body).await?).await)
+        Ok(keelson_remote::with_status(&path, remote.send(method, &path, headers, body).await?).await)
     }
 
     /// `deployment/web`, or with the resource's name where the kind is unknown.

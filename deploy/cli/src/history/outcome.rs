@@ -1,11 +1,11 @@
 //! What `undelete` and `revert` have done to each object.
 
+use keelson_terminal::output::Format;
+use keelson_terminal::{Error, Result, output};
 use serde::Serialize;
 use serde_json::json;
 
 use super::named::Named;
-use crate::error::{Error, Result};
-use crate::output::{self, Format};
 
 #[derive(Serialize)]
 pub struct Outcome {

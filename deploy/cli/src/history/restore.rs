@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use keelson_formats::terminal::quoted;
 use keelson_objects::meta;
-use keelson_objects::storage::kept::{UNDELETED_FROM, is_kept};
+use keelson_remote::Remote;
+use keelson_terminal::Result;
+use keelson_volumes::storage::kept::{UNDELETED_FROM, is_kept};
 use reqwest::{Method, StatusCode};
 use serde_json::Value;
 
@@ -13,8 +15,6 @@ use super::managers::{self, ATTEMPTS};
 use super::named::{Named, Response, Writer};
 use super::outcome::Outcome;
 use super::{revive, stopped};
-use crate::error::Result;
-use crate::remote::Remote;
 
 const MANAGER: &str = "keelson-undelete";
 /// For a CustomResourceDefinition that was just created to be served.

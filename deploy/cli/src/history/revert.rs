@@ -3,7 +3,9 @@
 use clap::Args;
 use keelson_formats::terminal::quoted;
 use keelson_objects::meta;
-use keelson_objects::storage::loss;
+use keelson_remote::Remote;
+use keelson_terminal::{Error, Result};
+use keelson_volumes::storage::loss;
 use reqwest::{Method, StatusCode};
 use serde_json::Value;
 
@@ -13,8 +15,6 @@ use super::outcome::{Outcome, report};
 use super::revive;
 use super::tenancy::{self, Tenancy};
 use super::undelete::{Deleted, bring_back};
-use crate::error::{Error, Result};
-use crate::remote::{self, Remote};
 
 const MANAGER: &str = "keelson-revert";
 /// Of the fields that a dry run names.
@@ -39,8 +39,8 @@ pub struct RevertOptions {
     tenancy: tenancy::Options,
 }
 
-pub async fn revert(common: &remote::Options, options: &RevertOptions) -> Result<()> {
-    remote::split_object(&options.object)?;
+pub async fn revert(common: &keelson_remote::Options, options: &RevertOptions) -> Result<()> {
+    keelson_remote::split_object(&options.object)?;
     let remote = Remote::connect(common).await?;
     let named = Named::resolve(&remote, &options.object).await?;
     let earlier = remote.get::<Value>(&named.route("history/object", &[("revision", &options.to.to_string())])).await;

@@ -2,11 +2,11 @@
 
 use std::collections::HashSet;
 
-use keelson_objects::storage::kept::UNDELETED_FROM;
-use keelson_objects::storage::{BETA_PROVISIONER, PROVISIONER, sized, snapshots};
 use keelson_objects::{keys, meta};
-use keelson_volume::image;
-use keelson_volume::standby::SET_ASIDE;
+use keelson_volumes::image;
+use keelson_volumes::standby::SET_ASIDE;
+use keelson_volumes::storage::kept::UNDELETED_FROM;
+use keelson_volumes::storage::{BETA_PROVISIONER, PROVISIONER, sized, snapshots};
 use serde_json::Value;
 
 use super::named::Named;

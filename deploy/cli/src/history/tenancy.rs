@@ -3,12 +3,11 @@
 use std::collections::HashMap;
 
 use keelson_objects::meta;
-use keelson_objects::storage::kept::UNDELETED_FROM;
+use keelson_remote::Remote;
+use keelson_terminal::{Error, Result};
+use keelson_volumes::storage::kept::UNDELETED_FROM;
 use reqwest::StatusCode;
 use serde_json::Value;
-
-use crate::error::{Error, Result};
-use crate::remote::{self, Remote};
 
 #[derive(clap::Args)]
 #[group(id = "tenancy")]
@@ -74,7 +73,7 @@ impl<'a> Tenancy<'a> {
 
     async fn get(&self, path: &str) -> Result<Result<Value, (StatusCode, Error)>> {
         let response = self.remote.send(reqwest::Method::GET, path, Default::default(), Vec::new()).await?;
-        Ok(remote::with_status(path, response).await)
+        Ok(keelson_remote::with_status(path, response).await)
     }
 }
 

@@ -4,6 +4,8 @@ use std::collections::HashSet;
 
 use clap::Args;
 use keelson_objects::meta;
+use keelson_remote::Remote;
+use keelson_terminal::{Error, Result};
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -12,8 +14,6 @@ use super::outcome::{Outcome, report};
 use super::restore::Restorer;
 use super::revive::{self, Fate};
 use super::tenancy::{self, Tenancy};
-use crate::error::{Error, Result};
-use crate::remote::{self, Remote};
 
 const PARTIAL: &str =
     "of what went with it, objects that you may not list, or that the history has given up, are not restored";
@@ -53,8 +53,8 @@ struct Content {
     object: Option<Value>,
 }
 
-pub async fn undelete(common: &remote::Options, options: &UndeleteOptions) -> Result<()> {
-    remote::split_object(&options.object)?;
+pub async fn undelete(common: &keelson_remote::Options, options: &UndeleteOptions) -> Result<()> {
+    keelson_remote::split_object(&options.object)?;
     let remote = Remote::connect(common).await?;
     let named = Named::resolve(&remote, &options.object).await?;
     let deleted = remote.get::<Deleted>(&named.route("history/deleted", &[])).await.map_err(|error| {

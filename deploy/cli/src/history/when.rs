@@ -2,8 +2,7 @@
 
 use jiff::civil::{DateTime, Time};
 use jiff::{Span, Timestamp, Zoned};
-
-use crate::error::{Error, Result};
+use keelson_terminal::{Error, Result};
 
 /// A time without a zone is in that of `now`.
 pub fn parse(text: &str, now: &Zoned) -> Result<Timestamp> {

@@ -3,16 +3,14 @@
 use std::time::{Duration, Instant};
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use keelson_images::protocol::{CHUNK_BYTES, Destination};
-use keelson_images::{Blob, Image, Walk};
+use keelson_pushed_images::protocol::{CHUNK_BYTES, Destination};
+use keelson_pushed_images::{Blob, Image, Walk};
+use keelson_remote::{Remote, decode, keelson_path};
+use keelson_terminal::{Error, Result, in_time, output};
 use reqwest::header::HeaderMap;
 use reqwest::{Method, StatusCode};
 use serde::de::DeserializeOwned;
 use serde_json::json;
-
-use crate::error::{Error, Result, in_time};
-use crate::output;
-use crate::remote::{Remote, decode, keelson_path};
 
 const PARALLEL_BLOBS: usize = 3;
 /// A request of a push is repeated for this long while an API server or the node restarts.

@@ -4,12 +4,11 @@ use std::collections::HashMap;
 use std::fs::File;
 use std::io::{self, BufReader, Read as _, Seek as _, SeekFrom, Take};
 
-use keelson_images::protocol::CHUNK_BYTES;
-use keelson_images::{Blob, Digest, Hasher, MAX_DOCUMENT_BYTES, MAX_DOCUMENTS, pushed_name, typed_name};
+use keelson_pushed_images::protocol::CHUNK_BYTES;
+use keelson_pushed_images::{Blob, Digest, Hasher, MAX_DOCUMENT_BYTES, MAX_DOCUMENTS, pushed_name, typed_name};
+use keelson_terminal::{Error, Result};
 use serde::Deserialize;
 use serde_json::{Value, json};
-
-use crate::error::{Error, Result};
 
 const MAX_ENTRIES: usize = 100_000;
 const MEDIA_TYPE: &str = "application/vnd.oci.image";

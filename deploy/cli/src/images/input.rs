@@ -2,14 +2,13 @@
 
 use std::ffi::OsStr;
 use std::fs::File;
-use std::io::{self, BufRead as _, BufReader, IsTerminal as _, Read, Write};
+use std::io::{self, BufRead as _, BufReader, IsTerminal as _, Read};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use flate2::bufread::MultiGzDecoder;
-use keelson_images::MAX_IMAGE_BYTES;
-
-use crate::error::{Error, Result};
+use keelson_pushed_images::MAX_IMAGE_BYTES;
+use keelson_pushed_images::archive::{decompress, write_tar};
+use keelson_terminal::{Error, Result};
 
 const ENGINES: [&str; 2] = ["docker", "podman"];
 /// Where a tar header has the word `ustar`.
@@ -75,27 +74,4 @@ fn plain(mut file: File) -> io::Result<File> {
     let is_tar = BufReader::new(&file).fill_buf()?.get(MAGIC) == Some(b"ustar");
     io::Seek::rewind(&mut file)?;
     if is_tar { Ok(file) } else { temporary(|output| decompress(file, output)) }
-}
-
-/// Writes a directory, or a tar that may be compressed by gzip or zstd, as a plain tar.
-pub fn write_tar(archive: &Path, output: &mut dyn Write) -> io::Result<()> {
-    if archive.is_dir() {
-        let mut builder = tar::Builder::new(output);
-        builder.sparse(false);
-        return builder.append_dir_all(".", archive).and_then(|()| builder.finish());
-    }
-    decompress(File::open(archive)?, output)
-}
-
-fn decompress(file: File, output: &mut dyn Write) -> io::Result<()> {
-    let mut input = BufReader::new(file);
-    match *input.fill_buf()? {
-        [0x1f, 0x8b, ..] => io::copy(&mut MultiGzDecoder::new(input), output),
-        // pzstd begins with a skippable frame (RFC 8878, 3.1.2).
-        [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => {
-            io::copy(&mut zstd::Decoder::with_buffer(input)?, output)
-        }
-        _ => io::copy(&mut input, output),
-    }
-    .map(drop)
 }

@@ -8,18 +8,14 @@ mod tests;
 
 use std::ffi::OsString;
 
-use clap::Subcommand;
-use keelson_images::placement::COPIES;
-use keelson_images::{Image, pushed_name};
-
-use crate::error::{Error, Result};
-use crate::output::{self, Format, size};
-use crate::remote::{self, Remote};
-use crate::say;
-use archive::Archive;
-
 pub use api::Api;
-pub use input::write_tar;
+use archive::Archive;
+use clap::Subcommand;
+use keelson_pushed_images::placement::COPIES;
+use keelson_pushed_images::{Image, pushed_name};
+use keelson_remote::Remote;
+use keelson_terminal::output::{Format, size};
+use keelson_terminal::{Error, Result, output, say};
 
 #[derive(Subcommand)]
 pub enum Action {
@@ -43,7 +39,7 @@ pub fn describe_namespace(argument: clap::Arg) -> clap::Arg {
     argument.help("Only for the pods of this namespace [default: for all namespaces]")
 }
 
-pub async fn images(cluster: &remote::Options, action: &Action) -> Result<()> {
+pub async fn images(cluster: &keelson_remote::Options, action: &Action) -> Result<()> {
     let remote = Remote::connect(cluster).await?;
     let api = Api { remote: &remote, namespace: cluster.namespace.as_deref().unwrap_or_default() };
     match action {

@@ -1,11 +1,13 @@
 use std::io::Write as _;
 
-use keelson_images::{Blob, Walk};
-use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
+use keelson_pushed_images::{Blob, Walk};
+use keelson_terminal::{Error, Result};
+use rand::rngs::StdRng;
+use rand::{RngExt as _, SeedableRng as _};
 use serde_json::json;
 
-use super::{archive::Archive, input};
-use crate::error::{Error, Result};
+use super::archive::Archive;
+use super::input;
 
 /// A content that begins with `../` makes a symbolic link.
 fn tar(files: &[(impl AsRef<str>, &str)]) -> Vec<u8> {

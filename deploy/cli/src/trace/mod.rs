@@ -6,11 +6,10 @@
 mod timeline;
 
 use keelson_formats::span::SpanRecord;
+use keelson_remote::Remote;
+use keelson_terminal::output::Format;
+use keelson_terminal::{Error, Result, output};
 use serde::{Deserialize, Serialize};
-
-use crate::error::{Error, Result};
-use crate::output::{self, Format};
-use crate::remote::{self, Remote};
 
 /// The API server's response to a trace request: the spans of one trace, collected from all machines.
 #[derive(Serialize, Deserialize)]
@@ -32,10 +31,10 @@ pub struct Options {
 }
 
 /// Fetches the trace of `object` (KIND/NAME) from the API server and prints it.
-pub async fn trace(common: &remote::Options, object: &str) -> Result<()> {
+pub async fn trace(common: &keelson_remote::Options, object: &str) -> Result<()> {
     let remote = Remote::connect(common).await?;
     let target = remote.resolve(object).await?;
-    show(remote.get(&remote::keelson_path("trace", &target.query())).await?, object, common.output)
+    show(remote.get(&keelson_remote::keelson_path("trace", &target.query())).await?, object, common.output)
 }
 
 /// Prints a trace as a timeline or as JSON. Fails if it has no spans.

@@ -2,10 +2,10 @@
 
 use keelson_objects::keys::{BACKUP_KIND, BACKUP_PROBLEM};
 use keelson_objects::meta;
+use keelson_remote::{Remote, with_query};
+use keelson_terminal::Result;
 use serde_json::{Value, json};
 
-use crate::error::Result;
-use crate::remote::{Remote, with_query};
 use crate::volumes::{self, Claim, List};
 
 /// Takes a valid namespace's name, or an empty one for all. `schedules` is null for a user who may not read the servers' Leases.

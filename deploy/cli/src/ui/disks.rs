@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use hyper::StatusCode;
+use keelson_remote::Remote;
+use keelson_terminal::in_time;
 use serde_json::{Value, json};
 
-use crate::error::in_time;
 use crate::loopback::{self, Response};
-use crate::remote::Remote;
 
 const MAX_NODES: usize = 64;
 const NODE_TIMEOUT: Duration = Duration::from_secs(8);

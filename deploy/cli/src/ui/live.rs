@@ -5,11 +5,11 @@ use std::io;
 use bytes::{Bytes, BytesMut};
 use futures::stream::{self, BoxStream, StreamExt};
 use hyper::{HeaderMap, Method, StatusCode};
+use keelson_remote::Remote;
 use serde_json::json;
 
 use super::allowed::SHOWN;
 use crate::loopback::{self, Response};
-use crate::remote::Remote;
 
 const QUERY: &str = "watch=true&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true";
 

@@ -13,14 +13,13 @@ use clap::Args;
 use hyper::body::Incoming;
 use hyper::header::{self, HeaderValue};
 use hyper::{HeaderMap, Method, Request, StatusCode};
+use keelson_remote::{Remote, keelson_path};
+use keelson_terminal::output::Format;
+use keelson_terminal::{Error, Result, output, platform, say};
+use objects::Objects;
 use serde_json::{Value, json};
 
-use crate::error::{Error, Result};
 use crate::loopback::{self, Listener, Response};
-use crate::output::{self, Format};
-use crate::remote::{self, Remote, keelson_path};
-use crate::{platform, say};
-use objects::Objects;
 
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 const FILES: [(&str, &str, &str); 27] = [
@@ -77,7 +76,7 @@ pub struct Options {
     no_browser: bool,
 }
 
-pub async fn ui(common: &remote::Options, options: &Options) -> Result<()> {
+pub async fn ui(common: &keelson_remote::Options, options: &Options) -> Result<()> {
     let remote = Remote::connect(common).await?;
     let version: Value = remote.get("/version").await?;
     let listener = Listener::bind(options.port.unwrap_or(0)).await?;

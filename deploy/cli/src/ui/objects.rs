@@ -8,11 +8,11 @@ use std::sync::Mutex;
 
 use hyper::header::{ACCEPT, HeaderValue};
 use hyper::{HeaderMap, Method, StatusCode};
+use keelson_remote::{Remote, Resource};
 use reqwest::Url;
 use serde_json::{Value, json};
 
 use crate::loopback::{self, Response};
-use crate::remote::{Remote, Resource};
 use crate::volumes::{self, Claim};
 
 /// An extension API server may have no tables.

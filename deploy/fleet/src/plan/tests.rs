@@ -1,4 +1,4 @@
-use keelson_supervisor::cluster::Server;
+use keelson_machine::cluster::Server;
 use rand::{RngExt, SeedableRng};
 
 use super::*;

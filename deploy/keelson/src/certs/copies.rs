@@ -6,11 +6,11 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use k8s_openapi::api::core::v1::{ConfigMap, Namespace, Secret};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use keelson_cli::{Result, in_time};
 use keelson_client::{Client, ListOptions};
-use keelson_supervisor::api;
-use keelson_supervisor::cluster::Layout;
-use keelson_supervisor::pki::Certificate;
+use keelson_machine::api;
+use keelson_machine::cluster::Layout;
+use keelson_machine::pki::Certificate;
+use keelson_terminal::{Result, in_time};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(500);

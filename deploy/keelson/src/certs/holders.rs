@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::rbac::v1::{ClusterRoleBinding, RoleBinding};
-use keelson_cli::{Error, Result, in_time};
 use keelson_client::ListOptions;
-use keelson_supervisor::certs::revoked;
-use keelson_supervisor::cluster::Layout;
-use keelson_supervisor::{api, files};
+use keelson_machine::cluster::Layout;
+use keelson_machine::{api, files};
+use keelson_membership::certs::revoked;
+use keelson_terminal::{Error, Result, in_time};
 
 pub(super) const NODE: &str = "system:node:";
 const TIMEOUT: Duration = Duration::from_secs(5);

@@ -9,11 +9,11 @@ use std::path::PathBuf;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
-use keelson_cli::{Error, Result, output};
-use keelson_supervisor::cluster::{Cluster, Layout, servers, url};
-use keelson_supervisor::pki::kubeconfig::{document, with_ca, with_keys};
-use keelson_supervisor::pki::{Authority, SigningRequest, Subject};
-use keelson_supervisor::{files, machine, plan};
+use keelson_machine::cluster::{Cluster, Layout, servers, url};
+use keelson_machine::pki::kubeconfig::{document, with_ca, with_keys};
+use keelson_machine::pki::{Authority, SigningRequest, Subject};
+use keelson_machine::{files, host, plan};
+use keelson_terminal::{Error, Result, output};
 use serde_json::{Value, json};
 
 use crate::certs::holders;
@@ -87,7 +87,7 @@ impl Oidc {
 
 /// Prints a kubeconfig for another machine, or for somebody else.
 pub fn print(layout: &Layout, options: &Options) -> Result<()> {
-    machine::need_root()?;
+    host::need_root()?;
     let cluster = Cluster::load(layout)?.filter(Cluster::is_server).ok_or_else(|| {
         Error::new(format!("there is no server of a cluster below {}", layout.root().display()))
             .hint("run this on the machine where `keelson up` made the cluster, or on another server")
@@ -105,7 +105,7 @@ pub fn print(layout: &Layout, options: &Options) -> Result<()> {
         }
         None if cluster.is_trial => vec![json!({ "server": url(Ipv4Addr::LOCALHOST.into(), port) })],
         None => {
-            let own = cluster.advertise_address.unwrap_or_else(|| plan::host_address(&cluster, &machine::facts()));
+            let own = cluster.advertise_address.unwrap_or_else(|| plan::host_address(&cluster, &host::facts()));
             let others = servers::known(layout).into_iter().map(|server| url(server.address, server.ports().api));
             let first = cluster.virtual_ip.into_iter().chain([own]).map(|address| url(address, port));
             first.chain(others).map(|server| json!({ "server": server })).collect()

@@ -8,16 +8,15 @@ mod revoke;
 
 use clap::Subcommand;
 use jiff::Timestamp;
-use keelson_cli::{Progress, Result, output, say};
-use keelson_supervisor::certs::authorities::{self, Step};
-use keelson_supervisor::certs::{renewal, report};
-use keelson_supervisor::cluster::{Cluster, Layout};
-use keelson_supervisor::pki::Certificate;
-use keelson_supervisor::{files, machine};
-
-use crate::host::person;
-
+use keelson_machine::cluster::{Cluster, Layout};
+use keelson_machine::pki::Certificate;
+use keelson_machine::{files, host};
+use keelson_membership::certs::authorities::Step;
+use keelson_membership::certs::{authorities, renewal, report};
+use keelson_terminal::{Progress, Result, output, say};
 pub use revoke::revoke_node;
+
+use crate::installation::person;
 
 #[derive(Subcommand)]
 pub enum Action {
@@ -36,7 +35,7 @@ pub enum Action {
 }
 
 pub async fn act(layout: &Layout, action: Option<Action>) -> Result<()> {
-    machine::need_root()?;
+    host::need_root()?;
     let cluster = Cluster::demand(layout)?;
     match action {
         None => return list(layout).await,

@@ -8,19 +8,19 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use clap::{ArgGroup, Args};
 use jiff::Timestamp;
-use keelson_cli::{Error, Result, output, say};
 use keelson_formats::terminal::quoted;
+use keelson_machine::cluster::{Cluster, Layout};
+use keelson_machine::pki::Certificate;
+use keelson_machine::store::{Access, is_witness};
+use keelson_machine::{files, pki};
+use keelson_membership::certs::{renewal, revoked};
 use keelson_process::identity::revocation::Entry;
-use keelson_supervisor::certs::{renewal, revoked};
-use keelson_supervisor::cluster::{Cluster, Layout};
-use keelson_supervisor::files;
-use keelson_supervisor::pki::{self, Certificate};
-use keelson_supervisor::store::{Access, is_witness};
+use keelson_terminal::{Error, Result, output, say};
 use serde_json::Value;
 
 use super::confirmation;
 use super::holders::{self, NODE};
-use crate::host::person;
+use crate::installation::person;
 
 const MAY_ACCEPT: &str = "may still accept the certificates";
 /// Of a common name (RFC 5280 allows 64; names of nodes and service accounts are longer).
@@ -185,7 +185,7 @@ async fn list(layout: &Layout) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use keelson_supervisor::pki::{Authority, SigningRequest, Subject};
+    use keelson_machine::pki::{Authority, SigningRequest, Subject};
 
     use super::*;
 

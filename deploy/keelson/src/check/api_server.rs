@@ -1,7 +1,7 @@
 //! Sections 1.2 and 3: the API server's authentication, authorization, admission, audit and encryption.
 
-use keelson_supervisor::cluster::Layout;
-use keelson_supervisor::processes::arguments::Process;
+use keelson_machine::cluster::Layout;
+use keelson_machine::processes::arguments::Process;
 use serde_json::Value;
 
 use super::objects::{Objects, items};

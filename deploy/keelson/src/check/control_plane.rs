@@ -2,8 +2,8 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 
-use keelson_supervisor::cluster::Layout;
-use keelson_supervisor::processes::arguments::Process;
+use keelson_machine::cluster::Layout;
+use keelson_machine::processes::arguments::Process;
 
 use super::Outcome;
 use super::node::is_renewed;

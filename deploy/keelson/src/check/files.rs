@@ -4,8 +4,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use keelson_formats::terminal::quoted;
-use keelson_supervisor::cluster::{Cluster, Layout};
-use keelson_supervisor::files::entries;
+use keelson_machine::cluster::{Cluster, Layout};
+use keelson_machine::files::entries;
 
 use super::Outcome;
 use super::process::Processes;

@@ -15,16 +15,15 @@ mod report;
 mod workloads;
 
 use clap::Args;
-use keelson_cli::{Error, Format, Result, output};
-use keelson_supervisor::cluster::{Cluster, Layout};
-use keelson_supervisor::{api, machine};
-use serde_json::json;
-
+use keelson_machine::cluster::{Cluster, Layout};
+use keelson_machine::{api, host};
+use keelson_terminal::output::Format;
+use keelson_terminal::{Error, Result, output};
 use objects::Objects;
 use process::Processes;
 use report::Report;
-
 pub use report::{Outcome, Status, fail, not_applicable, pass, warn, worst};
+use serde_json::json;
 
 const BENCHMARK: &str = "CIS Kubernetes Benchmark 1.12";
 
@@ -41,7 +40,7 @@ pub struct Options {
 }
 
 pub async fn check(layout: &Layout, options: &Options) -> Result<()> {
-    machine::need_root()?;
+    host::need_root()?;
     let cluster = Cluster::demand(layout)?;
     cluster.refuse_witness("the benchmark is for servers and workers; here, see `keelson doctor`")?;
     let processes = Processes::read(layout, &cluster)?;

@@ -1,10 +1,10 @@
 //! Sections 4.2 and 4.3: the node agents and proxies of this machine.
 
 use jiff::Timestamp;
-use keelson_supervisor::cluster::Layout;
-use keelson_supervisor::pki::Certificate;
-use keelson_supervisor::processes::arguments::Process;
-use keelson_supervisor::processes::supervisor;
+use keelson_machine::cluster::Layout;
+use keelson_machine::pki::Certificate;
+use keelson_machine::processes::arguments::Process;
+use keelson_machine::processes::supervisor;
 
 use super::Outcome;
 use super::probe::Listener;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use keelson_cli::{Result, in_time};
 use keelson_client::{Client, ListOptions, Resource};
+use keelson_terminal::{Result, in_time};
 use serde_json::{Value, json};
 
 const TIMEOUT: Duration = Duration::from_secs(60);

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use keelson_supervisor::cluster::Layout;
+use keelson_machine::cluster::Layout;
 use keelson_tls::Bundle;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

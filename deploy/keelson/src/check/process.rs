@@ -2,11 +2,11 @@
 
 use std::net::IpAddr;
 
-use keelson_cli::{Error, Result};
-use keelson_supervisor::cluster::{Cluster, Layout};
-use keelson_supervisor::processes::Record;
-use keelson_supervisor::processes::arguments::Process;
-use keelson_supervisor::{machine, plan};
+use keelson_machine::cluster::{Cluster, Layout};
+use keelson_machine::processes::Record;
+use keelson_machine::processes::arguments::Process;
+use keelson_machine::{host, plan};
+use keelson_terminal::{Error, Result};
 
 use super::Outcome;
 use super::report::{fail, pass};
@@ -30,9 +30,7 @@ impl Processes {
             })?;
             Ok(Process::new(spec.name, String::from_utf8_lossy(&line).split('\0')))
         };
-        Ok(Self {
-            all: plan::processes(cluster, layout, &machine::facts()).into_iter().map(read).collect::<Result<_>>()?,
-        })
+        Ok(Self { all: plan::processes(cluster, layout, &host::facts()).into_iter().map(read).collect::<Result<_>>()? })
     }
 
     pub fn of(&self, kind: &'static str) -> impl Iterator<Item = &Process> {

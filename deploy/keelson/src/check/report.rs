@@ -1,6 +1,6 @@
 //! The result of each control.
 
-use keelson_cli::Error;
+use keelson_terminal::Error;
 use serde::Serialize;
 
 /// Ordered from best to worst.

@@ -1,7 +1,7 @@
 //! Sections 5.2 to 5.6: the users' pods and namespaces.
 
-use keelson_supervisor::cluster::Layout;
-use keelson_supervisor::processes::Record;
+use keelson_machine::cluster::Layout;
+use keelson_machine::processes::Record;
 use serde_json::Value;
 
 use super::api_server::{encryption_provider, optional_plugin};

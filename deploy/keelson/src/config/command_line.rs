@@ -6,12 +6,12 @@ use std::path::PathBuf;
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Command};
-use keelson_cli::{Result, output};
 use keelson_config::file::{Config, Entry, FLAGS};
 use keelson_config::spelling;
-use keelson_supervisor::cluster::{Cluster, Layout};
-use keelson_supervisor::kept;
-use keelson_supervisor::processes::supervisor::STORED_SETTINGS;
+use keelson_machine::cluster::{Cluster, Layout};
+use keelson_machine::kept;
+use keelson_machine::processes::supervisor::STORED_SETTINGS;
+use keelson_terminal::{Result, output};
 
 pub fn with_configured_flags(command: Command, mut arguments: Vec<OsString>) -> Result<Vec<OsString>> {
     // What is missing may be in the file. Any other mistake is reported when the result is parsed.
@@ -70,7 +70,7 @@ fn argument(command: &Command, given: &ArgMatches, entry: &Entry) -> Result<Opti
 #[cfg(test)]
 mod tests {
     use clap::CommandFactory;
-    use keelson_supervisor::files;
+    use keelson_machine::files;
 
     use super::*;
 

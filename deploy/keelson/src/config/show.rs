@@ -1,14 +1,14 @@
 //! `keelson config`: the settings that are in force, and where each comes from.
 
 use clap::ValueEnum;
-use keelson_cli::{Result, output};
 use keelson_config::file::{COMPONENTS, Config, Entry};
 use keelson_config::{in_force, spelling};
-use keelson_supervisor::cluster::{Cluster, Layout, Networking, Part};
-use keelson_supervisor::machine;
+use keelson_machine::cluster::{Cluster, Layout, Networking, Part};
+use keelson_machine::host;
+use keelson_terminal::{Result, output};
 
 pub fn show(layout: &Layout) -> Result<()> {
-    machine::need_root()?;
+    host::need_root()?;
     let cluster = Cluster::load(layout)?;
     let config = Config::load(layout, None, cluster.as_ref())?;
     config.warnings(layout).iter().for_each(|warning| output::warn(format_args!("{warning}")));

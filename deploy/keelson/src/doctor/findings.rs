@@ -3,9 +3,9 @@
 use std::path::Path;
 
 use keelson_formats::family::Family;
+use keelson_machine::cluster::Cluster;
+use keelson_machine::host;
 use keelson_questions::findings::Finding;
-use keelson_supervisor::cluster::Cluster;
-use keelson_supervisor::machine;
 
 use super::{cgroups, clock, ipv6, ranges, runc};
 use crate::check::{Outcome, Status};
@@ -14,7 +14,7 @@ pub fn of_machine(cluster: &Cluster) -> Vec<Finding> {
     let mut all = vec![clock(jiff::Timestamp::now())];
     if !cluster.is_witness && !cluster.is_trial {
         all.push(cgroups(Path::new("/sys/fs/cgroup")));
-        all.extend(machine::find("runc").map(|binary| runc(&binary)));
+        all.extend(host::find("runc").map(|binary| runc(&binary)));
         all.extend(cluster.ranges.has(Family::V6).then(|| ipv6(cluster)));
     }
     all.retain(|outcome| outcome.status == Status::Fail);

@@ -4,11 +4,11 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{ContainerPort, Pod};
-use keelson_cli::{Result, in_time};
 use keelson_client::ListOptions;
-use keelson_supervisor::cluster::{Cluster, Layout};
-use keelson_supervisor::machine::firewall::host_ports;
-use keelson_supervisor::{api, machine, plan};
+use keelson_machine::cluster::{Cluster, Layout};
+use keelson_machine::host::firewall::host_ports;
+use keelson_machine::{api, host, plan};
+use keelson_terminal::{Result, in_time};
 
 use crate::check::{Outcome, not_applicable, warn};
 
@@ -16,7 +16,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns a warning for each such port that is closed.
 pub async fn check(layout: &Layout, cluster: &Cluster) -> Vec<Outcome> {
-    let closed = host_ports::closed(cluster, plan::host_address(cluster, &machine::facts()));
+    let closed = host_ports::closed(cluster, plan::host_address(cluster, &host::facts()));
     if closed.is_empty() {
         return Vec::new();
     }

@@ -13,14 +13,15 @@ mod volumes;
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::Path;
 
-use keelson_cli::{Error, Result, output, say};
 use keelson_formats::family::Family;
-use keelson_supervisor::cluster::networking::CNI_CONFIGURATIONS;
-use keelson_supervisor::cluster::ranges::Options;
-use keelson_supervisor::cluster::{Cluster, Layout, Network, Part};
+use keelson_machine::cluster::networking::CNI_CONFIGURATIONS;
+use keelson_machine::cluster::ranges::Options;
+use keelson_machine::cluster::{Cluster, Layout, Network, Part};
+use keelson_machine::processes::supervisor;
+use keelson_machine::{files, host, plan, processes};
 use keelson_supervisor::daemon::pod_traffic;
-use keelson_supervisor::processes::{self, supervisor};
-use keelson_supervisor::{files, machine, plan, runtime};
+use keelson_supervisor::runtime;
+use keelson_terminal::{Error, Result, output, say};
 use nix::unistd::{AccessFlags, access};
 
 use crate::check::{Outcome, Status, fail, pass, warn};
@@ -32,10 +33,10 @@ const INOTIFY_LIMIT: &str = "/proc/sys/fs/inotify/max_user_instances";
 const MIN_INOTIFY_INSTANCES: u64 = 1024;
 
 pub async fn doctor(layout: &Layout, binaries: &Path) -> Result<()> {
-    machine::need_root()?;
+    host::need_root()?;
     let cluster = Cluster::load(layout)?;
     let is_witness = cluster.as_ref().is_some_and(|cluster| cluster.is_witness);
-    let check = if is_witness { machine::check_witness } else { machine::check };
+    let check = if is_witness { host::check_witness } else { host::check };
     let found = check(cluster.as_ref().map_or(binaries, |cluster| &cluster.binaries));
     let mut all =
         vec![("binaries", found.map_or_else(|error| Outcome::of(Status::Fail, &error), |_| pass("all are installed")))];
@@ -44,7 +45,7 @@ pub async fn doctor(layout: &Layout, binaries: &Path) -> Result<()> {
         return show(&all);
     }
     all.extend(checks(layout, cluster.as_ref()));
-    all.extend(machine::find("runc").map(|binary| ("runc", runc(&binary))));
+    all.extend(host::find("runc").map(|binary| ("runc", runc(&binary))));
     let will_be_raised = !supervisor::is_running(layout) && access(INOTIFY_LIMIT, AccessFlags::W_OK).is_ok();
     all.push(("inotify", inotify(&std::fs::read_to_string(INOTIFY_LIMIT).unwrap_or_default(), will_be_raised)));
     let nodes = cluster.as_ref().map(Cluster::node_names).unwrap_or_default();
@@ -71,7 +72,7 @@ fn show(all: &[(&str, Outcome)]) -> Result<()> {
 
 /// A failure keeps a new cluster from being created. One that exists is started in any case: nobody may be at the terminal.
 pub fn preflight(layout: &Layout, is_witness: bool) -> Result<()> {
-    machine::need_root()?;
+    host::need_root()?;
     let cluster = Cluster::load(layout)?;
     let checks = if is_witness { checks_of_witness } else { checks };
     for (name, outcome) in checks(layout, cluster.as_ref()) {
@@ -97,7 +98,7 @@ fn checks(layout: &Layout, cluster: Option<&Cluster>) -> Vec<(&'static str, Outc
     let mut all = vec![
         ("cgroups", cgroups(Path::new("/sys/fs/cgroup"))),
         ("kernel modules", modules()),
-        ("containerd", containerd(&machine::printed(&machine::facts().containerd, "--version"))),
+        ("containerd", containerd(&host::printed(&host::facts().containerd, "--version"))),
         ("ports", ports(layout, cluster)),
         ("clock", clock(jiff::Timestamp::now())),
         ("CA certificates", certificates()),
@@ -180,7 +181,7 @@ fn containerd(printed: &str) -> Outcome {
 }
 
 fn runc(binary: &Path) -> Outcome {
-    match machine::printed(binary, "--version").lines().next() {
+    match host::printed(binary, "--version").lines().next() {
         Some(version) => pass(version),
         None => {
             fail(format!("`{} --version` fails, so no container can start", binary.display()), "install runc again")
@@ -204,7 +205,7 @@ fn inotify(limit: &str, will_be_raised: bool) -> Outcome {
 fn ports(layout: &Layout, cluster: Option<&Cluster>) -> Outcome {
     let Some(cluster) = cluster else { return pass("a new cluster takes a block of free ports") };
     let is_running = |name: &String| processes::Record::of_running(layout, name).is_some();
-    let processes = plan::processes(cluster, layout, &machine::facts());
+    let processes = plan::processes(cluster, layout, &host::facts());
     if supervisor::is_running(layout) || processes.iter().any(|process| is_running(&process.name)) {
         return pass("the cluster is running");
     }
@@ -307,7 +308,7 @@ async fn firewall(layout: &Layout, cluster: &Cluster) -> Vec<Outcome> {
 }
 
 fn ipv6(cluster: &Cluster) -> Outcome {
-    if let Err(error) = machine::need_ipv6() {
+    if let Err(error) = host::need_ipv6() {
         return Outcome::of(Status::Fail, &error);
     }
     match cluster.address.into_iter().chain(cluster.second_address).find(|address| address.is_ipv6()) {
@@ -328,10 +329,10 @@ fn ranges(cluster: Option<&Cluster>) -> Outcome {
         };
     }
     let evaluate = || {
-        let routes = machine::routes()?;
+        let routes = host::routes()?;
         let ranges = match cluster {
             Some(cluster) => cluster.ranges,
-            None => Options::default().choose(&routes, machine::Addresses::default().families(), 1, false)?,
+            None => Options::default().choose(&routes, host::Addresses::default().families(), 1, false)?,
         };
         ranges.refuse_overlap(&routes).map(|()| ranges)
     };

@@ -4,10 +4,10 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use futures::future::join_all;
-use keelson_cli::remote::{decode, keelson_path};
-use keelson_cli::{Error, Result, in_time};
-use keelson_supervisor::api;
-use keelson_supervisor::cluster::{Cluster, Layout, Server, servers};
+use keelson_machine::api;
+use keelson_machine::cluster::{Cluster, Layout, Server, servers};
+use keelson_remote::{decode, keelson_path};
+use keelson_terminal::{Error, Result, in_time};
 use nix::ifaddrs::{InterfaceAddress, getifaddrs};
 use nix::net::if_::InterfaceFlags;
 use serde::Deserialize;

@@ -7,11 +7,11 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream, UdpSocket};
 use std::os::unix::fs::MetadataExt;
 use std::time::Duration;
 
-use keelson_supervisor::cluster::{Cluster, Layout};
-use keelson_supervisor::machine::containers::processes_in;
-use keelson_supervisor::plan;
-use keelson_supervisor::processes::Record;
-use keelson_wire::observation::TRIAL_PORTS;
+use keelson_grpc::observation::TRIAL_PORTS;
+use keelson_machine::cluster::{Cluster, Layout};
+use keelson_machine::host::containers::processes_in;
+use keelson_machine::plan;
+use keelson_machine::processes::Record;
 use nix::sched::{CloneFlags, setns};
 use socket2::{Domain, Socket, Type};
 

@@ -2,12 +2,12 @@
 
 use std::path::Path;
 
-use keelson_supervisor::cluster::Layout;
-use keelson_supervisor::machine;
+use keelson_machine::cluster::Layout;
+use keelson_machine::host;
 
 use super::{has_module, kernel_release, major_and_minor, module_lists};
 use crate::check::{Outcome, Status, pass, warn};
-use crate::host::sized::Directory;
+use crate::installation::sized::Directory;
 
 pub fn check(layout: &Layout, nodes: &[String]) -> Outcome {
     let directories = Vec::from_iter(nodes.iter().map(|node| Directory::of(layout, node)));
@@ -15,7 +15,7 @@ pub fn check(layout: &Layout, nodes: &[String]) -> Outcome {
     let has_xfs = is_xfs_loaded || module_lists().is_some_and(|lists| has_module(&lists, "xfs"));
     let is_recent = major_and_minor(&kernel_release()).is_none_or(|version| version >= (5, 10));
     let needs = [
-        (machine::find("mkfs.xfs").is_some(), "mkfs.xfs", "install the package xfsprogs"),
+        (host::find("mkfs.xfs").is_some(), "mkfs.xfs", "install the package xfsprogs"),
         (Path::new("/dev/loop-control").exists(), "/dev/loop-control", "type `modprobe loop` on the host"),
         (has_xfs, "XFS in its kernel", "install the kernel's modules and type `modprobe xfs` on the host"),
         (is_recent, "Linux 5.10 or newer", "upgrade the kernel"),

@@ -5,12 +5,12 @@ use std::io::{self, Read as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-use keelson_supervisor::cluster::Layout;
-use keelson_supervisor::files;
-use keelson_supervisor::processes::supervisor;
+use keelson_machine::cluster::Layout;
+use keelson_machine::files;
+use keelson_machine::processes::supervisor;
 
 use crate::check::{Outcome, fail};
-use crate::host::sized::Directory;
+use crate::installation::sized::Directory;
 
 const REPAIR: &str = "see `dmesg`, and \"When an image does not mount\" in docs/tasks/sized-volumes.md";
 

@@ -4,19 +4,20 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
-use keelson_cli::{Error, Result, in_time, output, say};
 use keelson_client::local_volumes::{annotate, state_of};
 use keelson_client::{Client, DeleteOptions, ListOptions};
-use keelson_objects::storage::directories::NODE;
-use keelson_supervisor::cluster::{Cluster, Layout};
-use keelson_supervisor::processes::{Presence, Record};
-use keelson_supervisor::{api, daemon, plan};
-use keelson_volume::moves::{REQUEST, TO_STANDBY};
-use keelson_volume::standby::Freshness;
+use keelson_machine::cluster::{Cluster, Layout};
+use keelson_machine::processes::{Presence, Record};
+use keelson_machine::{api, plan};
+use keelson_supervisor::daemon;
+use keelson_terminal::{Error, Result, in_time, output, say};
+use keelson_volumes::moves::{REQUEST, TO_STANDBY};
+use keelson_volumes::standby::Freshness;
+use keelson_volumes::storage::directories::NODE;
 use serde_json::json;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::host::sized::Directory;
+use crate::installation::sized::Directory;
 use crate::volume::claims::UNFINISHED;
 use crate::volume::moves::{Moves, bound_claim, claims_of};
 

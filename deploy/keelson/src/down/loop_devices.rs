@@ -9,7 +9,7 @@ use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use keelson_supervisor::files;
+use keelson_machine::files;
 
 /// The kernel's `struct loop_info64`, of 232 bytes. It begins with `lo_device` and `lo_inode`.
 type LoopInfo = [u64; 29];

@@ -9,21 +9,19 @@ mod volumes;
 use std::collections::{BTreeSet, HashSet};
 use std::path::PathBuf;
 
-use keelson_cli::{Progress, Result, say};
-use keelson_supervisor::cluster::{Cluster, Layout, Mark};
+use keelson_machine::cluster::{Cluster, Layout, Mark};
+use keelson_machine::host::containers::remove_group;
+use keelson_machine::host::mounts::real;
+use keelson_machine::host::{Mount, Table, mounts, network, slot};
+use keelson_machine::plan::containerd;
+use keelson_machine::processes::unit;
+use keelson_machine::{files, host, plan};
 use keelson_supervisor::daemon::{self, SHORT_GRACE, end_containers};
-use keelson_supervisor::files;
-use keelson_supervisor::machine::containers::remove_group;
-use keelson_supervisor::machine::mounts::{self, real};
-use keelson_supervisor::machine::slot;
-use keelson_supervisor::machine::{self, Mount, Table, network};
-use keelson_supervisor::plan::{self, containerd};
-use keelson_supervisor::processes::unit;
+use keelson_terminal::{Progress, Result, say};
+pub use removal::erase_keys;
 
 use crate::doctor::disks;
-use crate::host::person;
-
-pub use removal::erase_keys;
+use crate::installation::person;
 
 /// A pod may ask for years.
 const MAX_GRACE: u32 = 3600;
@@ -57,7 +55,7 @@ pub async fn down(layout: &Layout, options: &Options) -> Result<()> {
         say!("There is no cluster below {}.", layout.root().display());
         return Ok(());
     };
-    machine::need_root()?;
+    host::need_root()?;
     let alone = removal::lock_out_joins(layout)?;
     if alone.is_some() && !Mark::Removed.is_set(layout) {
         say!("This machine has joined again meanwhile, and goes on.");
@@ -97,7 +95,7 @@ pub async fn down(layout: &Layout, options: &Options) -> Result<()> {
 async fn stop_cluster(layout: &Layout, cluster: &Cluster, grace: u32, progress: &mut Progress) -> Result<()> {
     unit::cancel_start(layout)?;
     let with_volumes = if grace > 0 { handover::to_standbys(layout, cluster, grace).await } else { Vec::new() };
-    let facts = machine::facts();
+    let facts = host::facts();
     progress.step("Stopping the containers", stop_containers(layout, cluster, &facts, grace)).await?;
     handover::send_last_writes(layout, cluster, &facts, &with_volumes).await;
     let stopped = progress.step("Stopping the processes", daemon::stop(layout, cluster, &facts)).await;
@@ -141,9 +139,9 @@ async fn stop_containers(layout: &Layout, cluster: &Cluster, facts: &plan::Facts
 }
 
 async fn remove_kernel_state(layout: &Layout, cluster: &Cluster) -> Result<()> {
-    machine::wireguard::remove(layout, cluster).await?;
+    host::wireguard::remove(layout, cluster).await?;
     network::remove(cluster).await?;
-    machine::udev::remove_rule(cluster.slot)?;
+    host::udev::remove_rule(cluster.slot)?;
     mounts::unmount(|table| in_the_way(layout, table))?;
     for node in cluster.node_names() {
         remove_group(&cluster.cgroup_root(&node));
@@ -221,7 +219,7 @@ fn remove_pod_logs(layout: &Layout) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use keelson_supervisor::testing::in_a_namespace;
+    use keelson_machine::testing::in_a_namespace;
 
     use super::*;
 

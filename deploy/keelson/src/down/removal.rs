@@ -2,10 +2,11 @@
 
 use std::fs::File;
 
-use keelson_cli::Result;
-use keelson_supervisor::cluster::{Cluster, Layout, Mark};
-use keelson_supervisor::processes::supervisor::STORED_SETTINGS;
-use keelson_supervisor::{files, machine, runtime};
+use keelson_machine::cluster::{Cluster, Layout, Mark};
+use keelson_machine::processes::supervisor::STORED_SETTINGS;
+use keelson_machine::{files, host};
+use keelson_supervisor::runtime;
+use keelson_terminal::Result;
 use nix::fcntl::Flock;
 
 /// If the supervisor has run `down` because of a removal, waits for any `up` or `join`, and keeps the next one out.
@@ -20,7 +21,7 @@ pub async fn erase_keys(layout: &Layout, cluster: &Cluster) -> Result<()> {
         return Ok(());
     }
     // The kernel has the tunnel's key for as long as the device exists.
-    erase_files(layout, cluster).and(machine::wireguard::remove(layout, cluster).await)
+    erase_files(layout, cluster).and(host::wireguard::remove(layout, cluster).await)
 }
 
 fn erase_files(layout: &Layout, cluster: &Cluster) -> Result<()> {
@@ -39,7 +40,7 @@ fn erase_files(layout: &Layout, cluster: &Cluster) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use keelson_supervisor::cluster::{Joined, Network};
+    use keelson_machine::cluster::{Joined, Network};
 
     use super::*;
 

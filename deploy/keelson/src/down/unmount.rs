@@ -3,14 +3,14 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 
-use keelson_cli::{Error, Result, output};
-use keelson_supervisor::cluster::{Cluster, Layout};
-use keelson_supervisor::files;
-use keelson_supervisor::machine::mounts::{self, real};
-use keelson_supervisor::machine::{self, Mount};
+use keelson_machine::cluster::{Cluster, Layout};
+use keelson_machine::host::mounts::real;
+use keelson_machine::host::{Mount, mounts};
+use keelson_machine::{files, host};
+use keelson_terminal::{Error, Result, output};
 
 use super::loop_devices::{self, LoopDevice};
-use crate::host::sized::Directory;
+use crate::installation::sized::Directory;
 
 /// The kernel detaches a loop device in the background, after its last user has gone.
 const DETACH_TIMEOUT: Duration = Duration::from_secs(10);
@@ -18,7 +18,7 @@ const POLL: Duration = Duration::from_millis(20);
 
 /// No agent and no pod may run.
 pub async fn all(layout: &Layout, cluster: &Cluster) -> Result<()> {
-    machine::standard_paths::release(layout)?;
+    host::standard_paths::release(layout)?;
     let mut sized = Vec::from_iter(cluster.node_names().iter().map(|node| Directory::of(layout, node)));
     sized.retain(|directory| directory.0.exists());
     let devices = if sized.is_empty() { Vec::new() } else { release_images(layout, &sized)? };

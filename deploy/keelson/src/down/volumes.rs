@@ -5,15 +5,14 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::PersistentVolume;
-use keelson_cli::prompt;
-use keelson_cli::{Result, output, say};
 use keelson_client::ListOptions;
-use keelson_copier::{RETIRED, SNAPSHOTS, STANDBYS};
-use keelson_objects::storage::directories::NODE;
-use keelson_supervisor::cluster::{Cluster, Layout};
-use keelson_supervisor::{api, files};
+use keelson_machine::cluster::{Cluster, Layout};
+use keelson_machine::{api, files};
+use keelson_terminal::{Result, output, prompt, say};
+use keelson_volumes::copier::{RETIRED, SNAPSHOTS, STANDBYS};
+use keelson_volumes::storage::directories::NODE;
 
-use crate::host::sized;
+use crate::installation::sized;
 
 /// The cluster may be down, and the claims' names are only a help.
 const TIMEOUT: Duration = Duration::from_secs(3);

@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use futures::future::{join_all, try_join_all};
-use keelson_cli::{Error, Progress, Result, retry, say};
 use keelson_config::shared::Settings;
 use keelson_fleet::machines::{self, Machine, Role};
 use keelson_fleet::package::Package;
 use keelson_fleet::plan::{Change, Rollout};
 use keelson_fleet::protocol::Request;
 use keelson_fleet::record::{self, Record};
-use keelson_supervisor::cluster::{Cluster, Layout};
-use keelson_supervisor::files;
+use keelson_machine::cluster::{Cluster, Layout};
+use keelson_machine::files;
+use keelson_terminal::{Error, Progress, Result, retry, say};
 
 use super::progress;
 

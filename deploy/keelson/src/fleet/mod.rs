@@ -5,9 +5,9 @@ mod progress;
 pub mod query;
 
 use clap::Subcommand;
-use keelson_cli::Result;
 use keelson_fleet::{coordinator, defaults, job, respond};
-use keelson_supervisor::cluster::Layout;
+use keelson_machine::cluster::Layout;
+use keelson_terminal::Result;
 
 /// The hidden subcommands of `keelson fleet`, which the supervisor runs.
 #[derive(Subcommand)]

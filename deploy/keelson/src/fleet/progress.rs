@@ -1,7 +1,7 @@
 //! What the commands print about a rollout while it runs, and at its end.
 
-use keelson_cli::{Error, Result, say};
 use keelson_fleet::plan::{Rollout, State};
+use keelson_terminal::{Error, Result, say};
 
 /// Returns the lines that describe a rollout, each with its subject: a machine's name, or a capitalized word for the other lines.
 pub fn lines(rollout: &Rollout) -> Vec<(String, String)> {

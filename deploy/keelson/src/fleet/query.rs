@@ -7,12 +7,13 @@ use std::path::PathBuf;
 
 use clap::Args;
 use futures::{Stream, StreamExt};
-use keelson_cli::remote::{self, Remote, keelson_path};
-use keelson_cli::{Error, Format, Result, output};
 use keelson_fleet::overview::{Overview, Row};
 use keelson_fleet::protocol::{Inspection, Printed};
 use keelson_fleet::query::{Query, execute};
-use keelson_supervisor::cluster::{Cluster, Layout};
+use keelson_machine::cluster::{Cluster, Layout};
+use keelson_remote::{Remote, keelson_path};
+use keelson_terminal::output::Format;
+use keelson_terminal::{Error, Result, output};
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
@@ -56,7 +57,7 @@ pub enum Route {
 impl Route {
     /// Chooses the direct route on a server, and otherwise the API. `own` is the cluster on this machine, if that is the one which
     /// is meant.
-    pub async fn new(own: Option<Layout>, options: &remote::Options) -> Result<Route> {
+    pub async fn new(own: Option<Layout>, options: &keelson_remote::Options) -> Result<Route> {
         match own.filter(|layout| matches!(Cluster::load(layout), Ok(Some(cluster)) if cluster.is_server())) {
             Some(layout) => Ok(Route::Direct(layout)),
             None => Ok(Route::Api(Box::new(Remote::connect(options).await?))),
@@ -94,7 +95,7 @@ impl Route {
 impl Elsewhere {
     async fn route(&self, layout: Layout) -> Result<Route> {
         let (kubeconfig, context) = (self.kubeconfig.clone(), self.context.clone());
-        let options = remote::Options { kubeconfig, context, ..remote::Options::default() };
+        let options = keelson_remote::Options { kubeconfig, context, ..keelson_remote::Options::default() };
         Route::new((!options.names_a_cluster()).then_some(layout), &options).await
     }
 

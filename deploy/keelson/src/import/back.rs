@@ -1,12 +1,12 @@
 //! Ends an import: goes back to the old cluster, or gives up the way back.
 
-use keelson_cli::{Error, Progress, Result, output, say};
 use keelson_client::annotation;
 use keelson_client::nodes::is_ready;
 use keelson_formats::terminal::quoted;
+use keelson_machine::cluster::{Layout, Mark};
+use keelson_machine::{api, processes};
 use keelson_objects::meta;
-use keelson_supervisor::cluster::{Layout, Mark};
-use keelson_supervisor::{api, processes};
+use keelson_terminal::{Error, Progress, Result, output, say};
 use serde_json::{Value, json};
 
 use super::directories::Volume;

@@ -9,11 +9,11 @@ use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use keelson_cli::{Error, Result, output};
 use keelson_files::Durable;
-use keelson_supervisor::cluster::Layout;
-use keelson_supervisor::files;
-use keelson_supervisor::machine::Table;
+use keelson_machine::cluster::Layout;
+use keelson_machine::files;
+use keelson_machine::host::Table;
+use keelson_terminal::{Error, Result, output};
 use serde::{Deserialize, Serialize};
 
 use super::old::run;
@@ -206,7 +206,7 @@ fn refuse_users(directory: &Path) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use keelson_supervisor::testing::in_a_namespace;
+    use keelson_machine::testing::in_a_namespace;
 
     use super::*;
 

@@ -1,10 +1,10 @@
 //! The import on each further machine: it stops its part of the old cluster, moves its volumes, and joins.
 
-use keelson_cli::{Error, Progress, Result};
+use keelson_machine::cluster::{Layout, Mark};
+use keelson_membership::join::line::Token;
 use keelson_objects::meta;
-use keelson_objects::storage::directories::NODE;
-use keelson_supervisor::cluster::{Layout, Mark};
-use keelson_supervisor::join::line::Token;
+use keelson_terminal::{Error, Progress, Result};
+use keelson_volumes::storage::directories::NODE;
 use serde_json::Value;
 
 use super::old::Old;

@@ -5,10 +5,10 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use keelson_cli::{Error, Result, retry};
-use keelson_supervisor::cluster::{Cluster, Layout};
-use keelson_supervisor::plan::{self, containerd};
-use keelson_supervisor::{files, machine, processes};
+use keelson_machine::cluster::{Cluster, Layout};
+use keelson_machine::plan::containerd;
+use keelson_machine::{files, host, plan, processes};
+use keelson_terminal::{Error, Result, retry};
 
 use super::directories::{room, sync_disk};
 use super::old::run;
@@ -71,7 +71,7 @@ pub async fn copy_all(layout: &Layout, cluster: &Cluster, from: &Path) -> Result
     };
     let node = cluster.machine_name();
     let (to, root) = (layout.containerd_socket(&node), containerd::root(layout, &node));
-    let planned = plan::processes(cluster, layout, &machine::facts());
+    let planned = plan::processes(cluster, layout, &host::facts());
     let daemon = plan::named(&planned, "containerd")?[0];
     containerd::write_configuration(layout, &node)?;
     processes::end_process(layout, daemon).await;

@@ -5,12 +5,13 @@ use std::path::PathBuf;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use keelson_cli::{Error, Result};
+use keelson_machine::cluster::Layout;
+use keelson_machine::pki::{Pair, Pairs};
+use keelson_machine::{files, pki};
+use keelson_membership::keys;
+use keelson_membership::keys::{Encryption, EncryptionKey, Keyring, Signing};
 use keelson_objects::{meta, names};
-use keelson_supervisor::cluster::Layout;
-use keelson_supervisor::files;
-use keelson_supervisor::keys::{self, Encryption, EncryptionKey, Keyring, Signing};
-use keelson_supervisor::pki::{self, Pair, Pairs};
+use keelson_terminal::{Error, Result};
 use x509_parser::prelude::{GeneralName, Pem};
 
 use super::object::{self, Object, text};

@@ -5,20 +5,19 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{CommandFactory as _, Parser as _};
-use keelson_cli::{Error, Progress, Result, in_time, output, say};
 use keelson_client::{Patch, Resource};
-use keelson_supervisor::cluster::{Cluster, Layout, Mark, Network};
-use keelson_supervisor::machine::slot;
-use keelson_supervisor::{api, files, machine};
+use keelson_machine::cluster::{Cluster, Layout, Mark, Network};
+use keelson_machine::host::slot;
+use keelson_machine::{api, files, host};
+use keelson_terminal::{Error, Progress, Result, in_time, output, say};
 use serde_json::Value;
 
-use super::directories;
-use super::images;
 use super::old::Old;
 use super::record::{self, Phase, Record};
 use super::report::{Report, some_of};
 use super::settings::Settings;
-use crate::host::permissions;
+use super::{directories, images};
+use crate::installation::permissions;
 use crate::{Action, Command, config, doctor, up};
 
 const API_TIMEOUT: Duration = Duration::from_secs(10);
@@ -40,8 +39,8 @@ pub fn require_bare(layout: &Layout) -> Result<()> {
 
 /// Checks that a node can run here, and returns the directory of the binaries.
 pub fn check(layout: &Layout) -> Result<PathBuf> {
-    let binaries = machine::binaries(None)?;
-    machine::check(&binaries)?;
+    let binaries = host::binaries(None)?;
+    host::check(&binaries)?;
     doctor::preflight(layout, false).map(|()| binaries)
 }
 
@@ -74,10 +73,7 @@ pub fn begin(layout: &Layout, record: &mut Record, settings: &Settings<'_>) -> R
 
 /// Returns the cluster as far as its directories and its containerd need it.
 fn provisional(record: &Record) -> Result<Cluster> {
-    Ok(Cluster {
-        node_name: Some(record.node.clone()),
-        ..Cluster::new(0, Network::Host, 1, 0, machine::binaries(None)?)
-    })
+    Ok(Cluster { node_name: Some(record.node.clone()), ..Cluster::new(0, Network::Host, 1, 0, host::binaries(None)?) })
 }
 
 /// Reserves the usual ports, at which the old cluster's clients and nodes expect the new one.
@@ -122,7 +118,7 @@ pub fn left_behind(old: &Old, volumes: &[directories::Volume]) -> Vec<String> {
 
 /// Adds what only this machine can know to the report, and drops the volumes that have no directory.
 pub fn inspect(old: &Old, volumes: &mut Vec<directories::Volume>, report: &mut Report) -> Result<()> {
-    if machine::find("systemctl").is_none() {
+    if host::find("systemctl").is_none() {
         return Err(Error::new("the old cluster can be stopped only through systemd")
             .hint("bring it to a new machine with `keelson import --kubeconfig FILE`"));
     }

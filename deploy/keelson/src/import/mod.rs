@@ -24,12 +24,10 @@ mod store;
 use std::path::PathBuf;
 
 use clap::Args;
-use keelson_cli::prompt;
-use keelson_cli::{Error, Result, say};
-use keelson_supervisor::cluster::Layout;
-use keelson_supervisor::files;
-use keelson_supervisor::join::line::Token;
-
+use keelson_machine::cluster::Layout;
+use keelson_machine::files;
+use keelson_membership::join::line::Token;
+use keelson_terminal::{Error, Result, prompt, say};
 use record::{Phase, Record};
 use report::Report;
 
@@ -86,7 +84,7 @@ impl Options {
 }
 
 pub async fn import(layout: &Layout, options: &Options) -> Result<()> {
-    keelson_supervisor::machine::need_root()?;
+    keelson_machine::host::need_root()?;
     let _alone = if options.dry_run { None } else { Some(lock(layout)?) };
     // The connection to the terminal may go through a pod that is about to stop.
     let _hangups = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::hangup());

@@ -1,10 +1,10 @@
 //! The end of an import to a new machine. Its cluster stays stopped until the user has stopped the old one and copied the volumes:
 //! a cordon would not keep DaemonSets and pinned pods from running in both.
 
-use keelson_cli::{Error, Result, output, say};
 use keelson_formats::terminal::quoted;
-use keelson_supervisor::cluster::{Layout, Mark};
-use keelson_supervisor::files;
+use keelson_machine::cluster::{Layout, Mark};
+use keelson_machine::files;
+use keelson_terminal::{Error, Result, output, say};
 
 use super::directories::{self, Volume};
 use super::machine;

@@ -2,9 +2,9 @@
 
 use std::path::PathBuf;
 
-use keelson_cli::{Error, Result};
-use keelson_supervisor::cluster::Layout;
-use keelson_supervisor::files;
+use keelson_machine::cluster::Layout;
+use keelson_machine::files;
+use keelson_terminal::{Error, Result};
 use serde::{Deserialize, Serialize};
 
 use super::directories::Volume;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use keelson_cli::{Result, output};
+use keelson_terminal::{Result, output};
 
 #[derive(Debug, Default)]
 pub struct Report {

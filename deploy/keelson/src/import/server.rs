@@ -3,12 +3,12 @@
 use std::collections::HashMap;
 
 use jiff::SignedDuration;
-use keelson_cli::remote::Remote;
-use keelson_cli::{Error, Progress, Result, say};
+use keelson_machine::api;
+use keelson_machine::cluster::{Layout, Mark};
+use keelson_membership::join::token::Role;
 use keelson_objects::meta;
-use keelson_supervisor::api;
-use keelson_supervisor::cluster::{Layout, Mark};
-use keelson_supervisor::join::token::Role;
+use keelson_remote::Remote;
+use keelson_terminal::{Error, Progress, Result, say};
 
 use super::keys::{self, Keys};
 use super::object::{self, Object};
@@ -150,8 +150,7 @@ fn make_plan(layout: &Layout, objects: Vec<Object>, record: &mut Record, report:
 fn first_server(objects: &[Object]) -> Result<String> {
     let node = object::all(objects, "nodes").min_by_key(|node| !object::is_server(node));
     let name = node.map(meta::name).ok_or_else(|| Error::new("the old cluster has no nodes"))?;
-    keelson_supervisor::cluster::node_name(name)
-        .map_err(|why| Error::new(format!("no node can be called {name}: {why}")))
+    keelson_machine::cluster::node_name(name).map_err(|why| Error::new(format!("no node can be called {name}: {why}")))
 }
 
 fn summary(old: Option<&Old>, node: &str, objects: &[Object]) -> Vec<String> {

@@ -4,11 +4,11 @@ use std::collections::{HashMap, HashSet};
 use std::path::Path;
 use std::time::Duration;
 
-use keelson_cli::remote::{self, Remote, Resource, with_query};
-use keelson_cli::{Error, Result, retry};
+use keelson_machine::cluster::Ports;
+use keelson_machine::files;
 use keelson_objects::meta;
-use keelson_supervisor::cluster::Ports;
-use keelson_supervisor::files;
+use keelson_remote::{Remote, Resource, with_query};
+use keelson_terminal::{Error, Result, retry};
 use reqwest::Method;
 use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
 use serde_json::{Value, json};
@@ -24,7 +24,7 @@ const NOT_READ: [(&str, &str); 4] =
     [("", "componentstatuses"), ("", "events"), ("events.k8s.io", "events"), ("networking.k8s.io", "ipaddresses")];
 
 pub async fn connect(kubeconfig: &Path) -> Result<Remote> {
-    Remote::connect(&remote::Options { kubeconfig: Some(kubeconfig.to_owned()), ..Default::default() }).await
+    Remote::connect(&keelson_remote::Options { kubeconfig: Some(kubeconfig.to_owned()), ..Default::default() }).await
 }
 
 /// Connects to the first server with the old kubelet's credentials. Keelson has the old CAs, so these hold for both clusters.
@@ -111,7 +111,7 @@ pub async fn list(api: &Remote, path: &str, filter: &[(&str, &str)]) -> Result<V
 pub async fn patch(api: &Remote, path: &str, merge_patch: &Value) -> Result<()> {
     let headers = HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("application/merge-patch+json"))]);
     let response = api.send(Method::PATCH, path, headers, merge_patch.to_string().into_bytes()).await?;
-    remote::decode::<Value>(path, response).await.map(drop)
+    keelson_remote::decode::<Value>(path, response).await.map(drop)
 }
 
 /// Cordons or uncordons nodes of the old cluster.

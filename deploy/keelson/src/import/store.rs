@@ -2,9 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
-use keelson_cli::Result;
-use keelson_supervisor::cluster::{Cluster, Layout, binary};
-use keelson_supervisor::{files, machine, plan};
+use keelson_machine::cluster::{Cluster, Layout, binary};
+use keelson_machine::{files, host, plan};
+use keelson_terminal::Result;
 
 use super::object::Object;
 use super::old::run;
@@ -37,11 +37,11 @@ pub fn keep(layout: &Layout, objects: &[Object]) -> Result<()> {
 
 /// Writes the objects that [`keep`] has kept. The store must run.
 pub fn load(layout: &Layout, cluster: &Cluster) -> Result<()> {
-    let processes = plan::processes(cluster, layout, &machine::facts());
+    let processes = plan::processes(cluster, layout, &host::facts());
     let server = plan::named(&processes, "apiserver")?[0];
     let arguments = server.arguments.iter().map(String::as_str).filter(|flag| !flag.starts_with("--trace-dir="));
     let objects =
-        std::fs::read(file(layout)).map_err(|error| keelson_cli::Error::file("read", &file(layout), error))?;
+        std::fs::read(file(layout)).map_err(|error| keelson_terminal::Error::file("read", &file(layout), error))?;
     run(&server.binary, arguments.chain(["--import"]), Some(&objects)).map(drop)
 }
 

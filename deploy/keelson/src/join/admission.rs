@@ -4,18 +4,18 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use keelson_cli::{Error, Result, output, retry};
 use keelson_formats::release::Release;
+use keelson_machine::cluster::{OfFamily, PerFamily, Server};
+use keelson_machine::pki::SigningRequest;
+use keelson_machine::{api, host};
+use keelson_membership::join::line::{Claims, Request, Returning, Token};
+use keelson_membership::join::pinned::fingerprint;
+use keelson_membership::join::protocol::{PROTOCOL, Reply, TIMEOUT, Welcome, receive, send};
+use keelson_membership::join::token::Role;
+use keelson_membership::join::{pinned, reach};
 use keelson_process::identity::TlsMaterial;
 use keelson_process::{BoxError, VERSION};
-use keelson_supervisor::cluster::{OfFamily, PerFamily, Server};
-use keelson_supervisor::join::line::{Claims, Request, Returning, Token};
-use keelson_supervisor::join::pinned::{self, fingerprint};
-use keelson_supervisor::join::protocol::{PROTOCOL, Reply, TIMEOUT, Welcome, receive, send};
-use keelson_supervisor::join::reach;
-use keelson_supervisor::join::token::Role;
-use keelson_supervisor::pki::SigningRequest;
-use keelson_supervisor::{api, machine};
+use keelson_terminal::{Error, Result, output, retry};
 use rustls::CertificateError;
 use rustls::pki_types::ServerName;
 use tokio::net::{TcpListener, TcpSocket, TcpStream, lookup_host};
@@ -200,7 +200,7 @@ async fn connect(server: &str, from: Option<PerFamily<IpAddr>>) -> Result<TcpStr
         let connected = async {
             let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
             let given = from.and_then(|from| from.of(address.ip().family()));
-            let from = given.or_else(|| machine::source_towards(address.ip()).filter(IpAddr::is_ipv6));
+            let from = given.or_else(|| host::source_towards(address.ip()).filter(IpAddr::is_ipv6));
             from.map(|from| socket.bind(SocketAddr::new(from, 0))).transpose()?;
             timeout(REACHABLE, socket.connect(address)).await?
         };

@@ -1,9 +1,10 @@
 //! Before a server becomes a member of the store, its API server's binary compares its encryption of Secrets with the cluster's.
 
-use keelson_cli::{Error, Result};
-use keelson_supervisor::cluster::{Cluster, Layout};
-use keelson_supervisor::plan::{self, Facts};
-use keelson_supervisor::{keys, pki};
+use keelson_machine::cluster::{Cluster, Layout};
+use keelson_machine::plan::Facts;
+use keelson_machine::{pki, plan};
+use keelson_membership::keys;
+use keelson_terminal::{Error, Result};
 
 const FLAG: &str = "--compare-encryption";
 const SERVERS: &str = "--etcd-servers=";

@@ -8,22 +8,24 @@ pub mod token;
 
 use std::path::PathBuf;
 
+use admission::{Asked, Failure, Kind, ask};
 use clap::Args;
-use keelson_cli::{Error, Progress, Result, say};
 use keelson_config::ComponentFlags;
-use keelson_supervisor::cluster::{self, Cluster, Joined, Layout, Mark, Network, PerFamily, any_node_name, servers};
-use keelson_supervisor::join::line::Token;
-use keelson_supervisor::join::shared;
-use keelson_supervisor::machine::slot;
-use keelson_supervisor::pki::{self, Pair, Pairs};
-use keelson_supervisor::plan::{self, Facts};
-use keelson_supervisor::processes::supervisor;
-use keelson_supervisor::store::records;
-use keelson_supervisor::{daemon, duplicate, files, incarnation, keys, machine};
+use keelson_machine::cluster::{Cluster, Joined, Layout, Mark, Network, PerFamily, any_node_name, servers};
+use keelson_machine::host::slot;
+use keelson_machine::pki::{Pair, Pairs};
+use keelson_machine::plan::Facts;
+use keelson_machine::processes::supervisor;
+use keelson_machine::store::records;
+use keelson_machine::{cluster, files, host, pki, plan};
+use keelson_membership::join::line::Token;
+use keelson_membership::join::shared;
+use keelson_membership::{duplicate, incarnation, keys};
+use keelson_supervisor::daemon;
+use keelson_terminal::{Error, Progress, Result, say};
+use returning::{Former, Return};
 
 use crate::{store, up, upgrade, wireguard};
-use admission::{Asked, Failure, Kind, ask};
-use returning::{Former, Return};
 
 #[derive(Args)]
 pub struct Options {
@@ -46,7 +48,7 @@ pub struct Options {
     name: Option<String>,
 
     #[command(flatten)]
-    addresses: machine::Addresses,
+    addresses: host::Addresses,
 
     #[command(flatten)]
     flags: ComponentFlags,
@@ -58,10 +60,10 @@ pub struct Options {
 
 pub async fn join(layout: &Layout, options: Options) -> Result<()> {
     Mark::Importing.refuse(layout)?;
-    let binaries = machine::binaries(options.binaries.as_deref())?;
+    let binaries = host::binaries(options.binaries.as_deref())?;
     // Only the cluster knows whether the token makes a worker or a server.
     let mut progress = Progress::unnumbered();
-    let check = if options.witness { machine::check_witness } else { machine::check };
+    let check = if options.witness { host::check_witness } else { host::check };
     let facts = progress.step("Checking the machine", async { check(&binaries) }).await?;
     duplicate::check(layout, false).await?;
     let _alone = files::lock(&layout.configuration())?;
@@ -96,7 +98,7 @@ pub async fn join(layout: &Layout, options: Options) -> Result<()> {
             options.addresses.refuse_ranges(&asked.welcome.ranges, before.map(|before| before.ranges))?;
         }
         if asked.welcome.networking.is_encrypted() && !options.witness {
-            machine::wireguard::check_kernel().await?;
+            host::wireguard::check_kernel().await?;
         }
         Mark::Joining.set(layout)?;
         // It would go on writing the files of the cluster as it was.
@@ -123,7 +125,7 @@ pub async fn join(layout: &Layout, options: Options) -> Result<()> {
         if before.is_some_and(|before| before.has_store() && before.incarnation < cluster.incarnation) {
             revocations::hand_over(layout, &cluster).await?;
         }
-        if let Some(aside) = keelson_supervisor::store::set_aside(layout)? {
+        if let Some(aside) = keelson_machine::store::set_aside(layout)? {
             say!("The store that this machine had is set aside in {}. Its volumes and images stay.", aside.display());
         }
     }

@@ -3,14 +3,15 @@
 
 use std::net::SocketAddr;
 
-use keelson_cli::{Error, Result};
-use keelson_supervisor::cluster::{Cluster, Layout, Mark, Network, Server, servers};
-use keelson_supervisor::files;
-use keelson_supervisor::incarnation::{self, Contacts, Signed};
-use keelson_supervisor::join::line::{Returning, Token};
-use keelson_supervisor::join::pinned;
-use keelson_supervisor::join::protocol::Welcome;
-use keelson_supervisor::store::records;
+use keelson_machine::cluster::{Cluster, Layout, Mark, Network, Server, servers};
+use keelson_machine::files;
+use keelson_machine::store::records;
+use keelson_membership::incarnation;
+use keelson_membership::incarnation::{Contacts, Signed};
+use keelson_membership::join::line::{Returning, Token};
+use keelson_membership::join::pinned;
+use keelson_membership::join::protocol::Welcome;
+use keelson_terminal::{Error, Result};
 
 /// The machine as it is before the join.
 pub struct Former {

@@ -1,10 +1,10 @@
 //! A server or witness of an earlier incarnation brings its revocations along when it joins the cluster again.
 
-use keelson_cli::{Result, say};
-use keelson_supervisor::certs::{handover, surviving};
-use keelson_supervisor::cluster::{Cluster, Layout};
-use keelson_supervisor::pki;
-use keelson_supervisor::store::Access;
+use keelson_machine::cluster::{Cluster, Layout};
+use keelson_machine::pki;
+use keelson_machine::store::Access;
+use keelson_membership::certs::{handover, surviving};
+use keelson_terminal::{Result, say};
 
 /// Adds the revocations of this machine's stopped store to the list of the cluster that it joins.
 ///

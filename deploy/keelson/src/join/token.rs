@@ -5,15 +5,16 @@ use std::net::SocketAddr;
 use clap::Subcommand;
 use jiff::{SignedDuration, Timestamp};
 use keelson_backup::trial;
-use keelson_cli::{Error, Result, output};
-use keelson_supervisor::cluster::{Cluster, Layout, Network};
-use keelson_supervisor::incarnation::superseded;
-use keelson_supervisor::join::line::{ID, SECRET, Token};
-use keelson_supervisor::join::pinned::{self, fingerprint};
-use keelson_supervisor::join::protocol;
-use keelson_supervisor::join::token::{Kept, Role, directory, kept};
-use keelson_supervisor::processes::supervisor;
-use keelson_supervisor::{files, keys, machine, plan};
+use keelson_machine::cluster::{Cluster, Layout, Network};
+use keelson_machine::processes::supervisor;
+use keelson_machine::{files, host, plan};
+use keelson_membership::incarnation::superseded;
+use keelson_membership::join::line::{ID, SECRET, Token};
+use keelson_membership::join::pinned::fingerprint;
+use keelson_membership::join::token::{Kept, Role, directory, kept};
+use keelson_membership::join::{pinned, protocol};
+use keelson_membership::keys;
+use keelson_terminal::{Error, Result, output};
 
 use crate::up;
 
@@ -51,7 +52,7 @@ fn time_to_live(text: &str) -> Result<SignedDuration, String> {
 }
 
 pub async fn act(layout: &Layout, action: TokenAction) -> Result<()> {
-    machine::need_root()?;
+    host::need_root()?;
     let cluster = Cluster::demand(layout)?;
     cluster.require_server("make tokens on a server of the cluster")?;
     trial::refuse(&cluster)?;
@@ -97,7 +98,7 @@ pub async fn issue(
         )
         .hint("make a cluster of one node with `keelson up --network=host`, and let machines join that"));
     }
-    if plan::host_address(&cluster, &machine::facts()).is_loopback() {
+    if plan::host_address(&cluster, &host::facts()).is_loopback() {
         return Err(Error::new("this machine has no address by which others could reach it")
             .hint("connect it to their network, and name its address there: keelson up --node-ip ADDRESS"));
     }
@@ -117,7 +118,7 @@ pub async fn issue(
     Kept { secret_hash, expires, role, max_machines, machines: Vec::new() }.save(layout, &token.id)?;
     // It opens the port for as long as there are tokens.
     supervisor::start(layout)?;
-    let address = SocketAddr::new(plan::api_address(&cluster, &machine::facts()), cluster.ports().join);
+    let address = SocketAddr::new(plan::api_address(&cluster, &host::facts()), cluster.ports().join);
     // The command may be typed the moment it is printed.
     let open = async {
         while tokio::net::TcpStream::connect(("127.0.0.1", address.port())).await.is_err() {

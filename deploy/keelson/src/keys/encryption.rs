@@ -1,8 +1,8 @@
 //! Turning the encryption of Secrets on, and rotating its key: the same steps, each of which may be cut short.
 
-use keelson_cli::{Error, Progress, Result, say};
-use keelson_supervisor::keys::{Agreed, Encryption};
-use keelson_supervisor::store::Access;
+use keelson_machine::store::Access;
+use keelson_membership::keys::{Agreed, Encryption};
+use keelson_terminal::{Error, Progress, Result, say};
 
 use super::{erasure, rollout, secrets};
 use crate::store;

@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use keelson_backup::{local, report, workspace};
-use keelson_cli::Result;
-use keelson_supervisor::cluster::{Cluster, Layout};
+use keelson_machine::cluster::{Cluster, Layout};
+use keelson_terminal::Result;
 
 /// The other servers take theirs by themselves, as soon as they have the keys.
 const TIMEOUT: Duration = Duration::from_secs(120);

@@ -8,10 +8,10 @@ mod rollout;
 mod secrets;
 mod signing;
 
-use keelson_cli::{Error, Result, say};
-use keelson_supervisor::cluster::{Cluster, Layout};
-use keelson_supervisor::keys::{Agreed, follow, load, users_configuration};
-use keelson_supervisor::{files, machine};
+use keelson_machine::cluster::{Cluster, Layout};
+use keelson_machine::{files, host};
+use keelson_membership::keys::{Agreed, follow, load, users_configuration};
+use keelson_terminal::{Error, Result, say};
 
 #[derive(clap::Subcommand)]
 pub enum Action {
@@ -39,7 +39,7 @@ pub enum Key {
 }
 
 pub async fn act(layout: &Layout, action: Option<Action>) -> Result<()> {
-    machine::need_root()?;
+    host::need_root()?;
     let cluster = Cluster::demand(layout)?;
     cluster.require_server("run the command on a server of the cluster")?;
     let Some(action) = action else { return show(layout, &cluster).await };

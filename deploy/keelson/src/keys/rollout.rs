@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use keelson_cli::{Error, Result, retry};
-use keelson_supervisor::cluster::Layout;
-use keelson_supervisor::keys::{Encryption, Signing};
+use keelson_machine::cluster::Layout;
+use keelson_membership::keys::{Encryption, Signing};
+use keelson_terminal::{Error, Result, retry};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 use x509_parser::pem::Pem;

@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use futures::{StreamExt, TryStreamExt};
 use k8s_openapi::api::core::v1::Secret;
-use keelson_cli::{Error, Result, in_time};
 use keelson_client::Patch;
-use keelson_supervisor::api;
-use keelson_supervisor::cluster::Layout;
-use keelson_supervisor::keys::{EncryptionKey, SECRETS, prefix_of};
-use keelson_supervisor::store::{Access, each_pair};
-use keelson_wire::etcdserverpb::RangeRequest;
-use keelson_wire::paging::prefix_end;
+use keelson_grpc::etcdserverpb::RangeRequest;
+use keelson_grpc::paging::prefix_end;
+use keelson_machine::api;
+use keelson_machine::cluster::Layout;
+use keelson_machine::store::{Access, each_pair};
+use keelson_membership::keys::{EncryptionKey, SECRETS, prefix_of};
+use keelson_terminal::{Error, Result, in_time};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const CONCURRENT_WRITES: usize = 8;

@@ -1,8 +1,9 @@
 //! Rotating the key that signs service account tokens, and retiring the keys before it.
 
 use jiff::Timestamp;
-use keelson_cli::{Error, Progress, Result, say};
-use keelson_supervisor::keys::{self, Agreed, Signing, SigningKey};
+use keelson_membership::keys;
+use keelson_membership::keys::{Agreed, Signing, SigningKey};
+use keelson_terminal::{Error, Progress, Result, say};
 
 use super::rollout;
 

@@ -4,12 +4,12 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
-use keelson_cli::{Error, Result, retry, say};
 use keelson_client::local_volumes::state_of;
 use keelson_client::{Client, DeleteOptions, ListOptions, Patch, Resource};
+use keelson_machine::requests::volumes_on;
 use keelson_objects::surge;
-use keelson_supervisor::requests::volumes_on;
-use keelson_volume::moves::{FOR_DRAIN, ON_DRAIN, TO_STANDBY};
+use keelson_terminal::{Error, Result, retry, say};
+use keelson_volumes::moves::{FOR_DRAIN, ON_DRAIN, TO_STANDBY};
 use serde_json::{Value, json};
 
 use crate::volume::claims::UNFINISHED;

@@ -11,26 +11,25 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use drain::{AcceptedLosses, Volumes};
 use k8s_openapi::api::core::v1::Node;
 use keelson_backup::schedule::record::View;
 use keelson_backup::{schedule, trial};
-use keelson_cli::{Error, Progress, Result, in_time, retry, say};
 use keelson_client::nodes::is_ready;
 use keelson_client::{Client, DeleteOptions, Patch};
 use keelson_formats::terminal::quoted;
-use keelson_supervisor::cluster::{self, Cluster, Layout, REMOVED};
-use keelson_supervisor::requests::is_open;
-use keelson_supervisor::requests::volumes_on;
-use keelson_supervisor::store::{Access, Report, is_witness};
-use keelson_supervisor::witness::registry;
-use keelson_supervisor::{api, machine};
-use keelson_volume::retired::Kind;
+use keelson_machine::cluster::{Cluster, Layout, REMOVED};
+use keelson_machine::requests::{is_open, volumes_on};
+use keelson_machine::store::{Access, Report, is_witness};
+use keelson_machine::{api, cluster, host};
+use keelson_membership::witness::registry;
+use keelson_terminal::{Error, Progress, Result, in_time, retry, say};
+use keelson_volumes::retired::Kind;
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 
 use crate::volume::{retired, snapshot, standbys};
 use crate::{certs, store};
-use drain::{AcceptedLosses, Volumes};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(250);
@@ -65,7 +64,7 @@ pub struct Removal {
 
 /// Returns this machine's cluster, if it can be changed from here.
 pub fn demand_server(layout: &Layout) -> Result<Cluster> {
-    machine::need_root()?;
+    host::need_root()?;
     let cluster = Cluster::demand(layout)?;
     cluster.require_server("type the command on a server")?;
     trial::refuse(&cluster).map(|()| cluster)

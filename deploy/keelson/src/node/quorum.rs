@@ -1,7 +1,7 @@
 //! Whether the store lives through the removal of a machine's members.
 
-use keelson_cli::{Error, Result};
-use keelson_supervisor::store::{Report, is_witness};
+use keelson_machine::store::{Report, is_witness};
+use keelson_terminal::{Error, Result};
 
 use crate::store::without_quorum;
 
@@ -34,7 +34,7 @@ pub fn check(node: &str, leaving: &[Report], staying: &[Report]) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use keelson_wire::etcdserverpb::{Member, StatusResponse};
+    use keelson_grpc::etcdserverpb::{Member, StatusResponse};
 
     use super::*;
 

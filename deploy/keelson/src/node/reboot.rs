@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use clap::Args;
 use k8s_openapi::api::core::v1::Node;
-use keelson_cli::{Error, Progress, Result, in_time, retry, say};
 use keelson_client::Client;
 use keelson_config::shared::OptOut;
 use keelson_fleet::machines::{self, CallError, Machine, Role};
 use keelson_fleet::protocol::{Report, Request};
-use keelson_supervisor::cluster::{Cluster, Layout};
-use keelson_supervisor::fleet::Task;
-use keelson_supervisor::{api, files};
+use keelson_machine::cluster::{Cluster, Layout};
+use keelson_machine::{api, files};
+use keelson_membership::fleet::Task;
+use keelson_terminal::{Error, Progress, Result, in_time, retry, say};
 use serde_json::json;
 
 use super::drain::{self, AcceptedLosses, Means, Volumes};

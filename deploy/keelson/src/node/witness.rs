@@ -1,9 +1,10 @@
 //! `keelson node remove` for a witness, which has no pods and no Node.
 
-use keelson_cli::{Progress, Result, say};
-use keelson_supervisor::cluster::Layout;
-use keelson_supervisor::store::Access;
-use keelson_supervisor::witness::registry::{self, Witness};
+use keelson_machine::cluster::Layout;
+use keelson_machine::store::Access;
+use keelson_membership::witness::registry;
+use keelson_membership::witness::registry::Witness;
+use keelson_terminal::{Progress, Result, say};
 
 use crate::store;
 

@@ -8,20 +8,20 @@ use std::time::Duration;
 
 use keelson_backup::trial;
 use keelson_cli::explain::why;
-use keelson_cli::{Error, Result, output};
-use keelson_supervisor::cluster::{Cluster, Layout};
-use keelson_supervisor::store::records;
-use keelson_supervisor::{duplicate, hangs, runtime};
+use keelson_machine::cluster::{Cluster, Layout};
+use keelson_machine::store::records;
+use keelson_membership::duplicate;
+use keelson_supervisor::{hangs, runtime};
+use keelson_terminal::{Error, Result, output};
 use serde_json::Value;
-
-use crate::doctor::disks;
-use crate::host::integrity;
-use crate::status::damaged_store;
-use crate::status::standing::refuse_stopped;
-
 pub use support::{print_machine_entries, support};
 pub use target::Target;
 pub use trace::trace_here;
+
+use crate::doctor::disks;
+use crate::installation::integrity;
+use crate::status::damaged_store;
+use crate::status::standing::refuse_stopped;
 
 const HANG_POLL: Duration = Duration::from_secs(8);
 

@@ -15,11 +15,13 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use futures::StreamExt;
 use keelson_cli::explain::why;
-use keelson_cli::remote::{self, Remote};
-use keelson_cli::{Error, Format, Result, in_time, output};
 use keelson_fleet::protocol::Inspection;
-use keelson_supervisor::cluster::Layout;
-use keelson_supervisor::{files, fleet};
+use keelson_machine::cluster::Layout;
+use keelson_machine::files;
+use keelson_membership::fleet;
+use keelson_remote::Remote;
+use keelson_terminal::output::Format;
+use keelson_terminal::{Error, Result, in_time, output};
 use regex::Regex;
 use reqwest::Method;
 use reqwest::header::{ACCEPT, HeaderMap, HeaderValue};
@@ -83,7 +85,7 @@ async fn own_output(layout: &Layout, subcommand: &str) -> String {
     }
 }
 
-async fn of_cluster(options: &remote::Options) -> Result<Entries> {
+async fn of_cluster(options: &keelson_remote::Options) -> Result<Entries> {
     let remote = Remote::connect(options).await?;
     let mut entries = Entries::new();
     for (name, path) in PAGES {
@@ -97,7 +99,7 @@ async fn of_cluster(options: &remote::Options) -> Result<Entries> {
     let path = format!("/api/v1{scope}/pods?limit=5000");
     let table =
         HeaderMap::from_iter([(ACCEPT, HeaderValue::from_static("application/json;as=Table;v=v1;g=meta.k8s.io"))]);
-    let pods = remote::decode::<Value>(&path, remote.send(Method::GET, &path, table, Vec::new()).await?).await;
+    let pods = keelson_remote::decode::<Value>(&path, remote.send(Method::GET, &path, table, Vec::new()).await?).await;
     let row = |row: &Value| format!("{} {}\n", row["object"]["metadata"]["namespace"], row["cells"]);
     let pods = pods.map_or_else(
         |error| error.to_string(),

@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use keelson_cli::remote::{Options, variable};
-use keelson_supervisor::cluster::Layout;
+use keelson_machine::cluster::Layout;
+use keelson_remote::{Options, variable};
 
 #[derive(Args)]
 pub struct Target {

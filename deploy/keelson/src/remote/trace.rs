@@ -3,12 +3,12 @@
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};
 use k8s_openapi::api::core::v1::{Pod, Service};
 use keelson_cli::trace::{self, Trace};
-use keelson_cli::{Error, Result, remote};
 use keelson_client::{Client, Object};
+use keelson_machine::api;
+use keelson_machine::cluster::Layout;
 use keelson_objects::meta::TRACEPARENT;
 use keelson_process::telemetry::read_spans;
-use keelson_supervisor::api;
-use keelson_supervisor::cluster::Layout;
+use keelson_terminal::{Error, Result};
 
 use super::Target;
 
@@ -22,7 +22,7 @@ pub async fn trace_here(target: &Target, object: &str) -> Result<()> {
 
 /// A worker has no kubeconfig for the REST API. Its node's identity gets the trace ID over gRPC, and the spans are its own.
 async fn of_worker(layout: &Layout, object: &str, namespace: &str) -> Result<Trace> {
-    let (kind, name) = remote::split_object(object)?;
+    let (kind, name) = keelson_remote::split_object(object)?;
     let client = api::client(layout)?;
     let traceparent = match kind.to_ascii_lowercase().as_str() {
         "pod" | "pods" | "po" => traceparent::<Pod>(&client, namespace, name).await?,

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use k8s_openapi::api::coordination::v1::Lease;
 use keelson_backup::claims;
-use keelson_backup_state::{ClaimReport, Severity, State};
-use keelson_cli::{Result, in_time};
 use keelson_client::ListOptions;
+use keelson_machine::api;
+use keelson_machine::cluster::Layout;
 use keelson_objects::keys::BACKUP_KIND;
-use keelson_supervisor::api;
-use keelson_supervisor::cluster::Layout;
+use keelson_terminal::{Result, in_time};
+use keelson_volumes::backups::{ClaimReport, Severity, State};
 
 const TIMEOUT: Duration = Duration::from_secs(3);
 /// So many claims are named among the problems, and so many among the warnings.

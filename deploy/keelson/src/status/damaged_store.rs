@@ -1,12 +1,12 @@
 //! What `up`, `status` and `why` say while a member of the store on this machine lacks its data or its quorum.
 
-use keelson_cli::{Error, Result, say};
-use keelson_supervisor::cluster::{Cluster, Layout};
-use keelson_supervisor::processes::Record;
-use keelson_supervisor::store::{Access, Report, records};
-use keelson_supervisor::{machine, plan};
+use keelson_machine::cluster::{Cluster, Layout};
+use keelson_machine::processes::Record;
+use keelson_machine::store::{Access, Report, records};
+use keelson_machine::{host, plan};
+use keelson_terminal::{Error, Result, say};
 
-use crate::host::{health, integrity};
+use crate::installation::{health, integrity};
 use crate::store::without_quorum;
 
 const RECOVER: &str =
@@ -14,7 +14,7 @@ const RECOVER: &str =
 
 /// Runs `start`, and ends it as soon as the store has refused its data for good.
 pub async fn explaining(layout: &Layout, cluster: &Cluster, start: impl Future<Output = Result<()>>) -> Result<()> {
-    let mut members = plan::processes(cluster, layout, &machine::facts());
+    let mut members = plan::processes(cluster, layout, &host::facts());
     members.retain(|process| process.is("raftstore"));
     let refused = async {
         loop {

@@ -4,8 +4,8 @@ use k8s_openapi::api::core::v1::Node;
 use keelson_client::nodes::is_ready;
 use keelson_fleet::defaults;
 use keelson_fleet::protocol::Pending;
+use keelson_machine::cluster::{Cluster, Layout};
 use keelson_questions::findings::Finding;
-use keelson_supervisor::cluster::{Cluster, Layout};
 
 use crate::wireguard::Reports;
 

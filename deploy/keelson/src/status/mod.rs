@@ -7,23 +7,25 @@ pub mod standing;
 
 use k8s_openapi::api::core::v1::Node;
 use keelson_backup::report;
-use keelson_cli::{Error, Format, Result, output};
 use keelson_client::nodes::is_ready;
+use keelson_machine::cluster::{Cluster, Layout};
+use keelson_machine::plan::ProcessSpec;
+use keelson_machine::processes::health::probe;
+use keelson_machine::processes::{Record, supervisor};
+use keelson_machine::store::{Access, Report, is_witness, records};
+use keelson_machine::{api, host, plan};
 use keelson_process::version;
 use keelson_questions::findings::Finding;
-use keelson_supervisor::cluster::{Cluster, Layout};
 use keelson_supervisor::daemon::conditions::{Condition, POD_TRAFFIC_BLOCKED, PROCESS_HUNG};
 use keelson_supervisor::daemon::pod_traffic;
-use keelson_supervisor::plan::{self, ProcessSpec};
-use keelson_supervisor::processes::health::probe;
-use keelson_supervisor::processes::{Record, supervisor};
-use keelson_supervisor::store::{Access, Report, is_witness, records};
-use keelson_supervisor::{api, hangs, machine, manifests};
+use keelson_supervisor::{hangs, manifests};
+use keelson_terminal::output::Format;
+use keelson_terminal::{Error, Result, output};
 use serde::Serialize;
-
-use crate::host::{integrity, logs, offline_cache};
-use crate::{doctor, images, store, wireguard};
 use standing::Standing;
+
+use crate::installation::{integrity, logs, offline_cache};
+use crate::{doctor, images, store, wireguard};
 
 pub const OFFLINE_NOTE: &str = "This node is autonomous: until a server responds, it runs the pods of its offline cache. See `keelson logs nodeagent`.";
 
@@ -127,7 +129,7 @@ pub async fn status(layout: &Layout, format: Format) -> Result<()> {
     status.problems.extend(doctor::disks::without_inodes(layout, &cluster.node_names()));
     status.problems.extend(damaged_store::problems(layout, &cluster).await);
     status.notes.extend(records::notes(layout, &cluster));
-    let specs = plan::processes(&cluster, layout, &machine::facts());
+    let specs = plan::processes(&cluster, layout, &host::facts());
     let probes = futures::future::join_all(specs.iter().map(|spec| probe(layout, spec)));
     let (probes, members, servers, is_silent, differences) = tokio::join!(
         probes,

@@ -2,11 +2,11 @@
 
 use jiff::{SignedDuration, Timestamp};
 use keelson_backup::trial;
-use keelson_cli::Result;
-use keelson_supervisor::cluster::{Cluster, Layout, Mark};
-use keelson_supervisor::duplicate;
-use keelson_supervisor::incarnation::{self, Contacts, Signed, superseded};
-use keelson_supervisor::pki::Certificate;
+use keelson_machine::cluster::{Cluster, Layout, Mark};
+use keelson_machine::pki::Certificate;
+use keelson_membership::incarnation::{Contacts, Signed, superseded};
+use keelson_membership::{duplicate, incarnation};
+use keelson_terminal::Result;
 use serde::Serialize;
 
 /// A renewal that is overdue by more than this is a problem.

@@ -2,9 +2,10 @@
 
 use std::net::SocketAddr;
 
-use keelson_cli::{Error, Result};
-use keelson_supervisor::cluster::{self, Layout, Server};
-use keelson_supervisor::store::{Access, is_witness};
+use keelson_machine::cluster;
+use keelson_machine::cluster::{Layout, Server};
+use keelson_machine::store::{Access, is_witness};
+use keelson_terminal::{Error, Result};
 
 /// A machine has so many members at most, at ports that follow each other.
 const MEMBERS: u16 = 5;

@@ -1,12 +1,12 @@
 //! How the members are, and what they are asked to do now and then.
 
-use keelson_cli::{Error, Result, say};
-use keelson_supervisor::store::{Access, is_witness, refused};
-use keelson_wire::etcdserverpb::kv_client::KvClient;
-use keelson_wire::etcdserverpb::maintenance_client::MaintenanceClient;
-use keelson_wire::etcdserverpb::{
+use keelson_grpc::etcdserverpb::kv_client::KvClient;
+use keelson_grpc::etcdserverpb::maintenance_client::MaintenanceClient;
+use keelson_grpc::etcdserverpb::{
     CompactionRequest, DefragmentRequest, MoveLeaderRequest, RangeRequest, StatusResponse,
 };
+use keelson_machine::store::{Access, is_witness, refused};
+use keelson_terminal::{Error, Result, say};
 
 /// The gRPC metadata by which a defragmentation is asked to empty the Raft log too, and by which the member confirms it.
 const ERASE_COMPACTED: &str = "keelson-erase-compacted";

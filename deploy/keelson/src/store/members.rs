@@ -1,11 +1,11 @@
 //! Who belongs to the store.
 
 use clap::Subcommand;
-use keelson_cli::{Error, Result, say};
 use keelson_formats::terminal::quoted;
-use keelson_supervisor::store::membership::{announce, promote, remove, update};
-use keelson_supervisor::store::{Access, is_witness};
-use keelson_wire::etcdserverpb::Member;
+use keelson_grpc::etcdserverpb::Member;
+use keelson_machine::store::membership::{announce, promote, remove, update};
+use keelson_machine::store::{Access, is_witness};
+use keelson_terminal::{Error, Result, say};
 
 #[derive(Subcommand)]
 pub enum Action {

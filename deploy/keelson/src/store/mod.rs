@@ -13,15 +13,14 @@ mod snapshots;
 
 use clap::Subcommand;
 use keelson_cli::command::Nested;
-use keelson_cli::{Result, output};
-use keelson_supervisor::cluster::Layout;
-use keelson_supervisor::store::{self, Access, Endpoints};
-
-use snapshots::Snapshot;
-
-pub use keelson_supervisor::store::membership::remove;
+use keelson_machine::cluster::Layout;
+use keelson_machine::store;
+pub use keelson_machine::store::membership::remove;
+use keelson_machine::store::{Access, Endpoints};
+use keelson_terminal::{Result, output};
 pub use maintenance::{erase_history, move_leader};
 pub use own::{advice, present_advice, settle, without_quorum};
+use snapshots::Snapshot;
 pub use snapshots::begin_incarnation;
 
 #[derive(Subcommand)]

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use keelson_cli::{Error, Result};
-use keelson_supervisor::cluster::{Cluster, Layout, Mark};
-use keelson_supervisor::store::membership::{announce, promote, update};
-use keelson_supervisor::store::{Access, Report, is_witness, records};
-use keelson_wire::etcdserverpb::Member;
+use keelson_grpc::etcdserverpb::Member;
+use keelson_machine::cluster::{Cluster, Layout, Mark};
+use keelson_machine::store::membership::{announce, promote, update};
+use keelson_machine::store::{Access, Report, is_witness, records};
+use keelson_terminal::{Error, Result};
 
-use crate::host::deadline::Deadline;
+use crate::installation::deadline::Deadline;
 
 const PAUSE: Duration = Duration::from_millis(100);
 

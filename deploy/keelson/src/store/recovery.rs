@@ -3,16 +3,17 @@
 use std::path::Path;
 
 use clap::Args;
-use keelson_cli::{Error, Result, output, say};
 use keelson_formats::terminal::quoted;
-use keelson_supervisor::certs::surviving;
-use keelson_supervisor::cluster::{Cluster, Layout, servers};
-use keelson_supervisor::files::{self, relocate};
-use keelson_supervisor::incarnation::{self, Cause, Signed, number, superseded};
-use keelson_supervisor::processes::supervisor;
-use keelson_supervisor::store::raftstore;
-use keelson_supervisor::store::records::{self, store_id};
-use keelson_supervisor::{duplicate, machine};
+use keelson_machine::cluster::{Cluster, Layout, servers};
+use keelson_machine::files::relocate;
+use keelson_machine::processes::supervisor;
+use keelson_machine::store::records::store_id;
+use keelson_machine::store::{raftstore, records};
+use keelson_machine::{files, host};
+use keelson_membership::certs::surviving;
+use keelson_membership::incarnation::{Cause, Signed, number, superseded};
+use keelson_membership::{duplicate, incarnation};
+use keelson_terminal::{Error, Result, output, say};
 
 #[derive(Args)]
 pub struct Recover {
@@ -71,7 +72,7 @@ async fn refuse_beside_a_copy(layout: &Layout, cluster: &Cluster) -> Result<()> 
         return Ok(());
     }
     let (_, serving) = incarnation::survey(layout, cluster).await?;
-    let Some(other) = serving.iter().find(|server| !machine::is_here(server.address.ip())) else { return Ok(()) };
+    let Some(other) = serving.iter().find(|server| !host::is_here(server.address.ip())) else { return Ok(()) };
     Err(Error::new(format!("nothing was changed: the cluster still runs at {}", other.address))
         .hint("if this machine is a copy, type here `keelson down --purge`; to take the other's place, stop it or add --force"))
 }
@@ -153,7 +154,7 @@ pub async fn recover(layout: &Layout, options: &Recover) -> Result<()> {
     let former = servers::known(layout);
     servers::replace(layout, &[], 0)?;
     // The statement tells workers where this machine is now. `up` says what is wrong with an address that it lacks.
-    let address = machine::choose_address(layout, &cluster).ok().or(cluster.address);
+    let address = host::choose_address(layout, &cluster).ok().or(cluster.address);
     let mut recovered =
         Cluster { incarnation: number.max(revision), address, members: 1, founders: Some(1), ..cluster };
     (recovered.recovering, recovered.recovering_store) = (None, None);

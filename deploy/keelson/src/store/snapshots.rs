@@ -6,13 +6,14 @@
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use keelson_cli::{Error, Result, output, say};
-use keelson_supervisor::certs::surviving;
-use keelson_supervisor::cluster::{Cluster, Layout, servers};
-use keelson_supervisor::files;
-use keelson_supervisor::incarnation::{self, Cause, Signed, number};
-use keelson_supervisor::processes::supervisor;
-use keelson_supervisor::store::{Access, Restore, download, hash_and_revision, records};
+use keelson_machine::cluster::{Cluster, Layout, servers};
+use keelson_machine::files;
+use keelson_machine::processes::supervisor;
+use keelson_machine::store::{Access, Restore, download, hash_and_revision, records};
+use keelson_membership::certs::surviving;
+use keelson_membership::incarnation;
+use keelson_membership::incarnation::{Cause, Signed, number};
+use keelson_terminal::{Error, Result, output, say};
 use serde::{Deserialize, Serialize};
 
 #[derive(Subcommand)]

@@ -11,24 +11,25 @@ use std::path::Path;
 use std::time::Duration;
 
 use keelson_backup::{restore, trial};
-use keelson_cli::{Error, Progress, Result, say};
 use keelson_config::node_metadata;
 use keelson_fleet::defaults;
-use keelson_supervisor::certs::renewal;
-use keelson_supervisor::cluster::{self, Cluster, Layout, Mark, Part, networking, servers};
+use keelson_machine::cluster::{Cluster, Layout, Mark, Part, networking, servers};
+use keelson_machine::host::{binaries, network};
+use keelson_machine::pki::kubeconfig;
+use keelson_machine::plan::{Facts, containerd};
+use keelson_machine::processes::{Child, Record, supervisor};
+use keelson_machine::{api, cluster, files, host, pki, plan};
+use keelson_membership::certs::renewal;
+use keelson_membership::{duplicate, keys};
 use keelson_supervisor::daemon::{encryption, pod_traffic, second_family};
-use keelson_supervisor::machine::{self, binaries, network};
-use keelson_supervisor::pki::{self, kubeconfig};
-use keelson_supervisor::plan::{self, Facts, containerd};
-use keelson_supervisor::processes::{Child, Record, supervisor};
-use keelson_supervisor::{api, duplicate, files, hangs, keys};
-
-use crate::host::{integrity, permissions, person};
-use crate::status::{self, damaged_store};
-use crate::{doctor, down, store, upgrade, wireguard};
+use keelson_supervisor::hangs;
+use keelson_terminal::{Error, Progress, Result, say};
+pub use options::Options;
 use options::configure;
 
-pub use options::Options;
+use crate::installation::{integrity, permissions, person};
+use crate::status::{self, damaged_store};
+use crate::{doctor, down, store, upgrade, wireguard};
 
 /// The names under which configurations ask for the CNI plugin.
 const PLUGINS: [&str; 4] = ["bridge", "host-local", "loopback", "portmap"];
@@ -60,7 +61,7 @@ pub async fn up(layout: &Layout, options: Options) -> Result<()> {
         SERVER_STEPS
     };
     let mut progress = Progress::new(2 + steps);
-    let check = if is_witness { machine::check_witness } else { machine::check };
+    let check = if is_witness { host::check_witness } else { host::check };
     let facts = progress.step("Checking the machine", async { check(&binaries) }).await?;
     duplicate::check(layout, options.moved).await?;
     if let Some(enable) = options.networking.asked_encryption() {
@@ -103,7 +104,7 @@ pub async fn up(layout: &Layout, options: Options) -> Result<()> {
 
 /// Creates or takes up a cluster, and starts its store and nothing else, so that an import can fill that. [`up`] starts the rest.
 pub async fn start_store_alone(layout: &Layout, options: &Options) -> Result<Cluster> {
-    let (facts, _alone) = (machine::facts(), files::lock(&layout.configuration())?);
+    let (facts, _alone) = (host::facts(), files::lock(&layout.configuration())?);
     let cluster = configure(layout, options, binaries(None)?, &facts)?;
     issue(layout, &cluster, &facts)?;
     for member in plan::named(&plan::processes(&cluster, layout, &facts), "raftstore")? {
@@ -223,7 +224,7 @@ pub fn next_commands(layout: &Layout, cluster: &Cluster) -> Result<()> {
 
 /// Lets members of the store on other machines reach those on this one. What an earlier call left undone is taken up.
 pub async fn open_store(layout: &Layout, cluster: &mut Cluster) -> Result<()> {
-    let facts = machine::facts();
+    let facts = host::facts();
     // The supervisor gives such a process no new flags.
     if !cluster.open_store && upgrade::outdated(layout, cluster, &facts).iter().any(|process| process.is("raftstore")) {
         return Err(Error::new("the store runs another binary than the one that is installed")
@@ -248,11 +249,11 @@ pub async fn encrypt_network_if_alone(layout: &Layout, cluster: &mut Cluster) ->
         return defaults::wake(layout, cluster).await;
     }
     // The supervisor gives such a process no new flags.
-    if upgrade::outdated(layout, cluster, &machine::facts()).iter().any(|process| process.is("nodeagent")) {
+    if upgrade::outdated(layout, cluster, &host::facts()).iter().any(|process| process.is("nodeagent")) {
         return Err(Error::new("the node agent runs another binary than the one that is installed")
             .hint("type `keelson upgrade` first"));
     }
-    machine::wireguard::check_support(layout, cluster).await?;
+    host::wireguard::check_support(layout, cluster).await?;
     cluster.networking.choose_encryption(true);
     cluster.save(layout)?;
     start(layout, cluster)?;

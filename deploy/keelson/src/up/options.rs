@@ -4,17 +4,18 @@ use std::path::PathBuf;
 
 use clap::Args;
 use keelson_backup::trial;
-use keelson_cli::{Error, Result, say};
 use keelson_config::ComponentFlags;
+use keelson_machine::cluster::{Cluster, Layout, Mark, Network, networking, ranges};
+use keelson_machine::host::slot;
+use keelson_machine::plan::Facts;
+use keelson_machine::processes::supervisor;
+use keelson_machine::store::records;
+use keelson_machine::{cluster, host};
+use keelson_membership::duplicate;
 use keelson_objects::names;
-use keelson_supervisor::cluster::{self, Cluster, Layout, Mark, Network, networking, ranges};
-use keelson_supervisor::machine::slot;
-use keelson_supervisor::plan::Facts;
-use keelson_supervisor::processes::supervisor;
-use keelson_supervisor::store::records;
-use keelson_supervisor::{duplicate, machine};
+use keelson_terminal::{Error, Result, say};
 
-use crate::host::{integrity, permissions};
+use crate::installation::{integrity, permissions};
 use crate::store;
 
 #[derive(Args, Default)]
@@ -46,7 +47,7 @@ pub struct Options {
     cluster_domain: Option<String>,
 
     #[command(flatten)]
-    addresses: machine::Addresses,
+    addresses: host::Addresses,
 
     /// This machine was moved or copied, and takes the place of the original, which is stopped for good
     #[arg(long)]
@@ -110,7 +111,7 @@ pub fn configure(layout: &Layout, options: &Options, binaries: PathBuf, facts: &
                     .hint("leave --network=host out to put each node into a namespace"));
             }
             let mut cluster = Cluster::new(slot, network, nodes, options.members.unwrap_or(1), binaries.clone());
-            let (routes, families) = (machine::routes()?, options.addresses.families());
+            let (routes, families) = (host::routes()?, options.addresses.families());
             cluster.ranges = options.ranges.choose(&routes, families, nodes, network == Network::Namespaces)?;
             cluster.cluster_dns = options.ranges.cluster_dns;
             cluster.node_name = options.node_name.clone().filter(|name| name != "node-1");
@@ -165,7 +166,7 @@ fn take_up(mut cluster: Cluster, options: &Options) -> Result<Cluster> {
     let mut ranges = cluster.ranges;
     if options.ranges.add_a_family(&ranges) {
         let has_namespaces = cluster.network == Network::Namespaces;
-        ranges = options.ranges.extend(&ranges, &machine::routes()?, cluster.nodes, has_namespaces)?;
+        ranges = options.ranges.extend(&ranges, &host::routes()?, cluster.nodes, has_namespaces)?;
     }
     options.ranges.refuse_change(&ranges, cluster.dns_address())?;
     // A worker's supervisor passes on what the servers say. One configuration file may serve all machines, so this is no error.

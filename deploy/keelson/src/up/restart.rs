@@ -2,18 +2,18 @@
 
 use std::time::Duration;
 
-use keelson_cli::{Error, Progress, Result};
-use keelson_supervisor::cluster::{Cluster, Layout};
-use keelson_supervisor::processes::{self, supervisor};
-use keelson_supervisor::{files, machine, plan};
+use keelson_machine::cluster::{Cluster, Layout};
+use keelson_machine::processes::supervisor;
+use keelson_machine::{files, host, plan, processes};
+use keelson_terminal::{Error, Progress, Result};
 
-use crate::host::health;
+use crate::installation::health;
 
 pub async fn restart(layout: &Layout, component: &str) -> Result<()> {
-    machine::need_root()?;
+    host::need_root()?;
     let cluster = Cluster::demand(layout)?;
     let _alone = files::lock(&layout.configuration())?;
-    let processes = plan::processes(&cluster, layout, &machine::facts());
+    let processes = plan::processes(&cluster, layout, &host::facts());
     let named = plan::named(&processes, component)?;
     if !supervisor::is_running(layout) {
         return Err(Error::new("the cluster is not running").hint("start it with `keelson up`"));

@@ -5,14 +5,14 @@
 
 use std::time::Duration;
 
-use keelson_cli::{Result, say};
-use keelson_supervisor::cluster::{Cluster, LastGood, Layout, Settings};
-use keelson_supervisor::plan::{self, ProcessSpec};
-use keelson_supervisor::processes::health::probe;
-use keelson_supervisor::processes::{self, supervisor};
-use keelson_supervisor::{files, machine};
+use keelson_machine::cluster::{Cluster, LastGood, Layout, Settings};
+use keelson_machine::plan::ProcessSpec;
+use keelson_machine::processes::health::probe;
+use keelson_machine::processes::supervisor;
+use keelson_machine::{files, host, plan, processes};
+use keelson_terminal::{Result, say};
 
-use crate::host::health;
+use crate::installation::health;
 
 /// Ends in a row after which a process is given up. While a whole machine starts, one may also end for want of another.
 const ENDS_WHILE_RUNNING: u32 = 3;
@@ -20,7 +20,7 @@ const ENDS_WHILE_STARTING: u32 = 7;
 const STEADY: Duration = Duration::from_secs(1);
 
 fn processes(layout: &Layout, cluster: &Cluster) -> Vec<ProcessSpec> {
-    plan::processes(cluster, layout, &machine::facts())
+    plan::processes(cluster, layout, &host::facts())
 }
 
 fn with(cluster: &Cluster, LastGood { flags, settings }: LastGood) -> Cluster {

@@ -3,19 +3,20 @@
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Node;
-use keelson_cli::{Error, Result, say};
 use keelson_client::Client;
 use keelson_client::nodes::{is_ready, ready_condition};
+use keelson_machine::api::nodes;
+use keelson_machine::cluster::{Cluster, Layout, Mark, Part};
+use keelson_machine::processes::{Record, supervisor};
+use keelson_machine::{host, plan};
+use keelson_membership::certs::revocation_files::RevocationFile;
+use keelson_membership::incarnation;
+use keelson_membership::incarnation::superseded;
 use keelson_objects::cloud::UNINITIALIZED_TAINT;
-use keelson_supervisor::api::nodes;
-use keelson_supervisor::certs::revocation_files::RevocationFile;
-use keelson_supervisor::cluster::{Cluster, Layout, Mark, Part};
-use keelson_supervisor::incarnation::{self, superseded};
-use keelson_supervisor::processes::{Record, supervisor};
-use keelson_supervisor::{machine, plan};
+use keelson_terminal::{Error, Result, say};
 use tokio::time::{sleep, timeout};
 
-use crate::host::deadline::Deadline;
+use crate::installation::deadline::Deadline;
 
 const SERVED_LIMIT: Duration = Duration::from_secs(60);
 const READY_LIMIT: Duration = Duration::from_secs(120);
@@ -43,7 +44,7 @@ pub async fn unless_superseded(
         supervisor::start(layout)?;
     }
     let runs = |name: &str| Record::of_running(layout, name).is_some();
-    let processes = plan::processes(cluster, layout, &machine::facts());
+    let processes = plan::processes(cluster, layout, &host::facts());
     let stopped = async {
         while !runs(supervisor::NAME) || processes.iter().any(|it| !it.is("containerd") && runs(&it.name)) {
             sleep(POLL).await;

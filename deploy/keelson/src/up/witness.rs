@@ -2,10 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use keelson_cli::{Error, Progress, Result, say};
-use keelson_supervisor::certs::renewal;
-use keelson_supervisor::cluster::{Cluster, Layout, Mark};
-use keelson_supervisor::store::{Access, records};
+use keelson_machine::cluster::{Cluster, Layout, Mark};
+use keelson_machine::store::{Access, records};
+use keelson_membership::certs::renewal;
+use keelson_terminal::{Error, Progress, Result, say};
 
 use super::{MEMBERS_LIMIT, rollout, waiting};
 use crate::store;

@@ -2,12 +2,12 @@
 
 use std::path::{Path, PathBuf};
 
-use keelson_cli::{Error, Result};
 use keelson_formats::release::Release;
-use keelson_supervisor::cluster::Layout;
-use keelson_supervisor::kept::{last_good, previous, returned_to};
-use keelson_supervisor::processes::{Record, supervisor};
-use keelson_supervisor::{files, machine};
+use keelson_machine::cluster::Layout;
+use keelson_machine::kept::{last_good, previous, returned_to};
+use keelson_machine::processes::{Record, supervisor};
+use keelson_machine::{files, host};
+use keelson_terminal::{Error, Result};
 
 /// Fails if the machine's last release is too far from this binary's. It changes nothing.
 pub fn require_adjacent(layout: &Layout) -> Result<()> {
@@ -34,16 +34,16 @@ pub fn require_adjacent_previous(layout: &Layout) -> Result<()> {
 /// Returns the release of a `keelson` binary and the step between, if it does not mix with this one. A binary that is missing or
 /// does not run is no obstacle, since the upgrade may be what mends it.
 fn gap_to(keelson: &Path) -> Option<(Release, Release)> {
-    if machine::this_binary().is_ok_and(|this| files::stamp(&this) == files::stamp(keelson)) {
+    if host::this_binary().is_ok_and(|this| files::stamp(&this) == files::stamp(keelson)) {
         return None;
     }
-    let release = Release::of_binary(&machine::printed(keelson, "--version"))?;
+    let release = Release::of_binary(&host::printed(keelson, "--version"))?;
     Some((release, release.step_between(Release::this())?))
 }
 
 #[cfg(test)]
 mod tests {
-    use keelson_supervisor::kept::RETURNED;
+    use keelson_machine::kept::RETURNED;
 
     use super::*;
 

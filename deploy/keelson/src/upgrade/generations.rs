@@ -7,8 +7,8 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader};
 use std::path::{Path, PathBuf};
 
-use keelson_cli::Result;
-use keelson_supervisor::files;
+use keelson_machine::files;
+use keelson_terminal::Result;
 
 /// The third exists only until the machine has come up, since going back is a change of the binaries too.
 const NAMES: [&str; 3] = ["previous", "previous-2", "previous-3"];

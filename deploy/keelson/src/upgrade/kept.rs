@@ -8,14 +8,14 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use keelson_backup::take;
-use keelson_cli::{Error, Result, say};
-use keelson_supervisor::cluster::{COMPONENTS, Cluster, Layout, binary};
-use keelson_supervisor::files;
-use keelson_supervisor::kept::{
+use keelson_machine::cluster::{COMPONENTS, Cluster, Layout, binary};
+use keelson_machine::kept::{
     BACKUP, FORMATS, RETURNED, UNDER_WAY, formats, last_good, path_of, previous, programs, require_formats, returned_to,
 };
-use keelson_supervisor::plan::{self, Facts, gateway};
-use keelson_supervisor::processes::{Record, supervisor};
+use keelson_machine::plan::{Facts, gateway};
+use keelson_machine::processes::{Record, supervisor};
+use keelson_machine::{files, plan};
+use keelson_terminal::{Error, Result, say};
 
 use super::generations;
 
@@ -127,9 +127,9 @@ pub fn leave(layout: &Layout) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use keelson_supervisor::cluster::Network;
-    use keelson_supervisor::kept::backup;
-    use keelson_supervisor::machine;
+    use keelson_machine::cluster::Network;
+    use keelson_machine::host;
+    use keelson_machine::kept::backup;
 
     use super::*;
 
@@ -176,7 +176,7 @@ mod tests {
             if comes_up {
                 remember(&layout, &cluster)?;
                 // The test's own binary may be on another file system.
-                let (this, link) = (machine::this_binary()?, last_good(&layout, "keelson"));
+                let (this, link) = (host::this_binary()?, last_good(&layout, "keelson"));
                 files::remove(&link)?;
                 std::os::unix::fs::symlink(this, link).expect("a link");
             }

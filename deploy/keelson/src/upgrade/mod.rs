@@ -13,14 +13,13 @@ use std::ffi::OsString;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
-use keelson_cli::{Error, Result, say};
-use keelson_supervisor::cluster::{Cluster, Layout};
-use keelson_supervisor::files;
-use keelson_supervisor::kept::{filters_strangers, previous, returned_to};
-use keelson_supervisor::machine::{self, firewall};
-use keelson_supervisor::processes::{self, supervisor};
-
 pub use adjacent::require_adjacent;
+use keelson_machine::cluster::{Cluster, Layout};
+use keelson_machine::host::firewall;
+use keelson_machine::kept::{filters_strangers, previous, returned_to};
+use keelson_machine::processes::supervisor;
+use keelson_machine::{files, host, processes};
+use keelson_terminal::{Error, Result, say};
 pub use kept::{keep_old, remember};
 pub use rolling::{outdated, roll};
 
@@ -37,7 +36,7 @@ fn is_this(binary: &std::path::Path) -> bool {
 
 /// What `keelson upgrade` does before it is an `up`.
 pub async fn turn(layout: &Layout, back: bool) -> Result<()> {
-    machine::need_root()?;
+    host::need_root()?;
     let cluster = Cluster::demand(layout)?;
     let alone = files::lock(&layout.configuration())?;
     if !back {
@@ -48,7 +47,7 @@ pub async fn turn(layout: &Layout, back: bool) -> Result<()> {
     kept::go_back(layout, &cluster)?;
     supervisor::end(layout).await;
     if cluster.drops_strangers() && !filters_strangers(&previous(layout, "keelson")) {
-        processes::end_of_kind(layout, &cluster, &machine::facts(), "nodeagent", |_| false).await;
+        processes::end_of_kind(layout, &cluster, &host::facts(), "nodeagent", |_| false).await;
         firewall::admit_strangers(&cluster);
     }
     drop(alone);

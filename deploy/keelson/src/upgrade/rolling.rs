@@ -6,15 +6,15 @@ use std::io::{Read, Write};
 use std::net::{Ipv4Addr, TcpStream};
 use std::time::{Duration, Instant};
 
-use keelson_cli::{Error, Progress, Result, in_time, output};
-use keelson_supervisor::api;
-use keelson_supervisor::cluster::{Cluster, Layout};
-use keelson_supervisor::plan::{self, Facts, ProcessSpec, Stage};
-use keelson_supervisor::processes::{self, Record};
-use keelson_supervisor::store::{Access, records};
+use keelson_machine::cluster::{Cluster, Layout};
+use keelson_machine::plan::{Facts, ProcessSpec, Stage};
+use keelson_machine::processes::Record;
+use keelson_machine::store::{Access, records};
+use keelson_machine::{api, plan, processes};
+use keelson_terminal::{Error, Progress, Result, in_time, output};
 use nix::sched::{CloneFlags, setns};
 
-use crate::host::deadline::Deadline;
+use crate::installation::deadline::Deadline;
 
 const LIMIT: Duration = Duration::from_secs(120);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);

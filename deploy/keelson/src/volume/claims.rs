@@ -2,10 +2,10 @@
 
 use clap::Args;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
-use keelson_cli::{Error, Result};
 use keelson_client::storage::{claim_of, volume_name};
 use keelson_client::{Client, ListOptions, ObjectKey, annotation};
-use keelson_supervisor::requests::retried;
+use keelson_machine::requests::retried;
+use keelson_terminal::{Error, Result};
 
 use super::moves::bound_claim;
 

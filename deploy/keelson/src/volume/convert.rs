@@ -2,18 +2,20 @@
 
 use clap::Args;
 use k8s_openapi::api::storage::v1::StorageClass;
-use keelson_cli::output::size;
-use keelson_cli::{Error, Result, in_time, say, volumes};
+use keelson_cli::volumes;
 use keelson_client::Client;
 use keelson_client::local_volumes::{annotate, image_mode, node_of};
 use keelson_client::storage::{self, class_of_claim, class_of_volume};
 use keelson_formats::terminal::quoted;
-use keelson_objects::storage::kept::KEEP_DELETED;
-use keelson_objects::storage::sized::{self, Mode, OPERATION_FAILURE, Shape};
-use keelson_supervisor::cluster::Layout;
-use keelson_supervisor::requests::{TIMEOUT, as_admin, retried};
-use keelson_volume::Activity;
-use keelson_volume::image::{Action, OPERATION, Operation};
+use keelson_machine::cluster::Layout;
+use keelson_machine::requests::{TIMEOUT, as_admin, retried};
+use keelson_terminal::output::size;
+use keelson_terminal::{Error, Result, in_time, say};
+use keelson_volumes::Activity;
+use keelson_volumes::image::{Action, OPERATION, Operation};
+use keelson_volumes::storage::kept::KEEP_DELETED;
+use keelson_volumes::storage::sized;
+use keelson_volumes::storage::sized::{Mode, OPERATION_FAILURE, Shape};
 use serde_json::json;
 
 use super::claims::{Bound, ClaimName};
@@ -76,7 +78,7 @@ async fn request(layout: &Layout, client: &Client, bound: &Bound, options: &Opti
             .hint("raise the claim's spec.resources.requests.storage first"));
     }
     let remedy = "remove the cause, or first take it elsewhere with `keelson volume move`";
-    keelson_supervisor::volume_room::require(client, node, name, Shape { mode: Mode::Filesystem, capacity }, remedy)
+    keelson_machine::volume_room::require(client, node, name, Shape { mode: Mode::Filesystem, capacity }, remedy)
         .await?;
     if bound.claim_annotation(OPERATION_FAILURE).is_some() {
         operation::annotate_claim(client, bound, json!({OPERATION_FAILURE: null})).await?;

@@ -3,16 +3,15 @@
 use clap::Args;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod};
-use keelson_cli::prompt;
-use keelson_cli::{Error, Result, in_time, output, say};
 use keelson_client::local_volumes::{annotate, health, state_of};
 use keelson_client::{Client, DeleteOptions, ObjectKey, Patch};
+use keelson_machine::api;
+use keelson_machine::requests::{POLL, TIMEOUT, is_open, retried};
 use keelson_objects::fencing::CONDITION;
-use keelson_supervisor::api;
-use keelson_supervisor::requests::{POLL, TIMEOUT, is_open, retried};
-use keelson_volume::failover::{Health, Obstacle, Situation};
-use keelson_volume::standby::{DAMAGED, FAILOVER, Failover, REQUEST, SET_ASIDE};
-use keelson_volume::{Summary, Volume, failover};
+use keelson_terminal::{Error, Result, in_time, output, prompt, say};
+use keelson_volumes::failover::{Health, Obstacle, Situation};
+use keelson_volumes::standby::{DAMAGED, FAILOVER, Failover, REQUEST, SET_ASIDE};
+use keelson_volumes::{Summary, Volume, failover};
 use serde_json::json;
 use tokio::time::Instant;
 

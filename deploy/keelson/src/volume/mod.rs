@@ -14,9 +14,9 @@ pub mod standbys;
 pub mod status;
 
 use clap::Subcommand;
-use keelson_cli::Result;
-use keelson_supervisor::api;
-use keelson_supervisor::cluster::Layout;
+use keelson_machine::api;
+use keelson_machine::cluster::Layout;
+use keelson_terminal::Result;
 
 #[derive(Subcommand)]
 pub enum Action {

@@ -4,12 +4,11 @@ use std::collections::BTreeSet;
 
 use clap::Args;
 use k8s_openapi::api::core::v1::PersistentVolume;
-use keelson_cli::{Error, Result, say};
 use keelson_client::local_volumes::{is_shared, node_of, state_of};
 use keelson_client::{Client, Patch};
-use keelson_supervisor::requests::POLL;
-use keelson_supervisor::requests::volumes_on;
-use keelson_volume::moves::{ANY_NODE, REQUEST};
+use keelson_machine::requests::{POLL, volumes_on};
+use keelson_terminal::{Error, Result, say};
+use keelson_volumes::moves::{ANY_NODE, REQUEST};
 use serde_json::json;
 
 use super::claims::{Bound, ClaimName, require_replaceable, unfinished_pods};

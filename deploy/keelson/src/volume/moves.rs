@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
-use keelson_cli::{Error, Result, in_time, say};
 use keelson_client::local_volumes::{annotate, node_of, state_of};
 use keelson_client::storage::claim_of;
 use keelson_client::{Client, ListOptions};
-use keelson_objects::storage::directories::NODE;
-use keelson_supervisor::requests::{TIMEOUT, retried, volumes_on};
-use keelson_volume::moves::{FAILURE, Failure, REQUEST, State};
+use keelson_machine::requests::{TIMEOUT, retried, volumes_on};
+use keelson_terminal::{Error, Result, in_time, say};
+use keelson_volumes::moves::{FAILURE, Failure, REQUEST, State};
+use keelson_volumes::storage::directories::NODE;
 use serde_json::json;
 
 /// Describes each volume that is on its way to the node.

@@ -1,13 +1,13 @@
-//! What a rollback and a conversion have in common: each is an [operation](keelson_volume::image::Operation), for which the claim's pods must end.
+//! What a rollback and a conversion have in common: each is an [operation](keelson_volumes::image::Operation), for which the claim's pods must end.
 
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
-use keelson_cli::{Error, Result, in_time, say};
 use keelson_client::local_volumes::{annotation_patch, state_of};
 use keelson_client::{Client, ObjectKey, Patch};
-use keelson_objects::storage::sized::ROLL_BACK_TO;
-use keelson_supervisor::requests::{POLL, TIMEOUT};
-use keelson_volume::image::Action;
-use keelson_volume::{Activity, Phase, State};
+use keelson_machine::requests::{POLL, TIMEOUT};
+use keelson_terminal::{Error, Result, in_time, say};
+use keelson_volumes::image::Action;
+use keelson_volumes::storage::sized::ROLL_BACK_TO;
+use keelson_volumes::{Activity, Phase, State};
 use serde_json::Value;
 
 use super::claims::{Bound, is_scheduled, require_replaceable, unfinished_pods};

@@ -1,15 +1,15 @@
 //! `keelson volume rollback`.
 
 use clap::Args;
-use keelson_cli::prompt;
-use keelson_cli::{Error, Result, say, volumes};
+use keelson_cli::volumes;
 use keelson_client::Client;
 use keelson_client::local_volumes::state_of;
-use keelson_objects::storage::sized::{OPERATION_FAILURE, ROLL_BACK_TO};
-use keelson_supervisor::cluster::Layout;
-use keelson_supervisor::requests::as_admin;
-use keelson_volume::Activity;
-use keelson_volume::retired::Kind;
+use keelson_machine::cluster::Layout;
+use keelson_machine::requests::as_admin;
+use keelson_terminal::{Error, Result, prompt, say};
+use keelson_volumes::Activity;
+use keelson_volumes::retired::Kind;
+use keelson_volumes::storage::sized::{OPERATION_FAILURE, ROLL_BACK_TO};
 use serde_json::json;
 
 use super::claims::{Bound, ClaimName};

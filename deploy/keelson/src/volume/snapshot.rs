@@ -6,14 +6,14 @@ use clap::Args;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use keelson_cli::{Error, Result, in_time, say};
 use keelson_client::local_volumes::{image_mode, node_of};
 use keelson_client::snapshots::{VolumeSnapshot, VolumeSnapshotContent};
 use keelson_client::storage::claim_behind;
 use keelson_client::{Client, DeleteOptions, ListOptions, ObjectKey};
-use keelson_objects::storage::directories::NODE;
-use keelson_objects::storage::snapshots::{MAX_TOGETHER, TOGETHER};
-use keelson_supervisor::requests::{POLL, TIMEOUT, retried};
+use keelson_machine::requests::{POLL, TIMEOUT, retried};
+use keelson_terminal::{Error, Result, in_time, say};
+use keelson_volumes::storage::directories::NODE;
+use keelson_volumes::storage::snapshots::{MAX_TOGETHER, TOGETHER};
 
 use super::claims::{Bound, parse_key};
 

@@ -1,12 +1,12 @@
 //! What the removal of a node has to know about its copies of other nodes' volumes.
 
 use k8s_openapi::api::core::v1::{Node, PersistentVolume};
-use keelson_cli::Result;
 use keelson_client::local_volumes::{health, state_of};
 use keelson_client::{Client, ListOptions};
-use keelson_supervisor::requests::{is_open, retried};
-use keelson_volume::failover::Health;
-use keelson_volume::standby::{Freshness, NODE};
+use keelson_machine::requests::{is_open, retried};
+use keelson_terminal::Result;
+use keelson_volumes::failover::Health;
+use keelson_volumes::standby::{Freshness, NODE};
 
 use super::moves::bound_claim;
 
@@ -39,5 +39,5 @@ async fn is_up(client: &Client, node: &str) -> Result<bool> {
     let node = retried("read a node", async || client.all::<Node>().find(node).await).await?;
     // A node that has just died is still Ready.
     Ok(health(node.as_ref()) == Health::Healthy
-        && is_open(node.as_ref().and_then(keelson_supervisor::api::agent_address)).await)
+        && is_open(node.as_ref().and_then(keelson_machine::api::agent_address)).await)
 }

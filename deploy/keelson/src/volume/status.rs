@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Node, PersistentVolume};
-use keelson_cli::in_time;
 use keelson_client::ListOptions;
-use keelson_objects::storage::directories::NODE;
-use keelson_supervisor::api;
-use keelson_supervisor::cluster::Layout;
-use keelson_volume::Summary;
+use keelson_machine::api;
+use keelson_machine::cluster::Layout;
+use keelson_terminal::in_time;
+use keelson_volumes::Summary;
+use keelson_volumes::storage::directories::NODE;
 use serde_json::json;
 
 use super::moves::bound_claim;

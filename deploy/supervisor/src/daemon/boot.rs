@@ -3,17 +3,18 @@
 use std::fs::File;
 use std::path::PathBuf;
 
-use keelson_cli::{Error, Result};
+use keelson_machine::cluster::Layout;
+use keelson_machine::processes::supervisor;
+use keelson_machine::processes::supervisor::{IN_UNIT, PAUSE, appeared, is_running, spawn};
+use keelson_machine::{files, host};
+use keelson_membership::duplicate;
+use keelson_terminal::{Error, Result};
 use nix::fcntl::{Flock, FlockArg};
-
-use crate::cluster::Layout;
-use crate::processes::supervisor::{self, IN_UNIT, PAUSE, appeared, is_running, spawn};
-use crate::{duplicate, files, machine};
 
 /// What the unit runs; `keelson` is another version's, if that is to run. Succeeds if it leaves a supervisor behind, even if the
 /// cluster is not well yet: other servers may come much later.
 pub fn boot(layout: &Layout, keelson: Option<PathBuf>) -> Result<()> {
-    let binary = keelson.map_or_else(machine::this_binary, Ok)?;
+    let binary = keelson.map_or_else(host::this_binary, Ok)?;
     let is_free =
         File::open(layout.configuration()).is_ok_and(|it| Flock::lock(it, FlockArg::LockExclusiveNonblock).is_ok());
     if is_free {

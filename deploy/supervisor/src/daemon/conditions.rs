@@ -4,12 +4,12 @@
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Node;
-use keelson_cli::{Result, in_time};
 use keelson_client::Patch;
+use keelson_machine::api;
+use keelson_machine::cluster::{Cluster, Layout};
+use keelson_terminal::{Result, in_time};
 use serde_json::json;
 
-use crate::api;
-use crate::cluster::{Cluster, Layout};
 use crate::hangs::notes;
 
 const TIMEOUT: Duration = Duration::from_secs(5);

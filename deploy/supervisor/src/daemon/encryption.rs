@@ -3,13 +3,13 @@
 //! That server writes its setting into an annotation of the default ServiceCIDR, which no node and no tenant may change. The other
 //! servers read it there. Workers get it in the replies of the port for certificates, which they poll anyway.
 
-use keelson_cli::Result;
 use keelson_client::Client;
+use keelson_machine::cluster::Cluster;
+use keelson_machine::cluster::networking::Encryption;
+use keelson_membership::certs::renewal;
+use keelson_terminal::Result;
 
 use super::shared_network;
-use crate::certs::renewal;
-use crate::cluster::Cluster;
-use crate::cluster::networking::Encryption;
 
 const ANNOTATION: &str = "keelson.dev/encrypt-network";
 

@@ -1,10 +1,12 @@
 //! On a superseded server everything is stopped. Only the supervisor runs, to tell the other machines.
 
+use keelson_machine::cluster::{Cluster, Layout};
+use keelson_machine::plan::Facts;
+use keelson_machine::{plan, processes};
+use keelson_membership::incarnation;
+use keelson_membership::incarnation::superseded;
+
 use super::stopping;
-use crate::cluster::{Cluster, Layout};
-use crate::incarnation::{self, superseded};
-use crate::plan::{self, Facts};
-use crate::processes;
 
 /// The new incarnation may be starting the same pods elsewhere.
 const GRACE_SECONDS: u32 = 30;

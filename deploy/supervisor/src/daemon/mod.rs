@@ -15,25 +15,26 @@ mod surveillance;
 mod trial_relay;
 mod watchdog;
 
+pub use boot::boot;
 use futures::future::{BoxFuture, LocalBoxFuture};
-use keelson_cli::{Error, Result};
+use keelson_machine::cluster::{Cluster, Layout};
+use keelson_machine::plan::{Stage, gateway};
+use keelson_machine::processes::supervisor::NAME;
+use keelson_machine::processes::{Record, end_of_kind, supervisor};
+use keelson_machine::store::room;
+use keelson_machine::{files, host, plan};
+use keelson_membership::certs::revocation_files::RevocationFile;
+use keelson_membership::certs::{handover, renewal};
+use keelson_membership::join::listener;
+use keelson_membership::{fleet, incarnation};
 use keelson_process::{liveness, next_poll, supervised, supervision};
+use keelson_terminal::{Error, Result};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
+pub use stopping::{SHORT_GRACE, check_no_container_is_left, end_containers, stop, stop_agents, update_standbys};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
-use crate::certs::revocation_files::RevocationFile;
-use crate::certs::{handover, renewal};
-use crate::cluster::{Cluster, Layout};
-use crate::join::listener;
-use crate::plan::{self, Stage, gateway};
-use crate::processes::supervisor::{self, NAME};
-use crate::processes::{Record, end_of_kind};
-use crate::store::room;
-use crate::{files, fleet, incarnation, machine, manifests, runtime};
-
-pub use boot::boot;
-pub use stopping::{SHORT_GRACE, check_no_container_is_left, end_containers, stop, stop_agents, update_standbys};
+use crate::{manifests, runtime};
 
 /// As in the systemd unit.
 const OPEN_FILES: u64 = 1 << 20;
@@ -50,7 +51,7 @@ pub fn run(layout: Layout, backups: Backups) -> LocalBoxFuture<'static, Result<(
 }
 
 async fn supervise(layout: Layout, backups: Backups) -> Result<()> {
-    let facts = machine::facts();
+    let facts = host::facts();
     let Some(_lock) = supervisor::lock(&layout)? else {
         return Err(Error::new("a supervisor runs for this cluster already"));
     };
@@ -84,7 +85,7 @@ async fn supervise(layout: Layout, backups: Backups) -> Result<()> {
                 .get_or_insert_with(|| keelson_process::spawn(chores(layout.clone(), cluster.clone(), backups)));
         }
         let has_pods = !cluster.is_trial && !cluster.is_witness;
-        if has_pods && let Err(error) = machine::udev::hide_block_volumes(cluster.slot) {
+        if has_pods && let Err(error) = host::udev::hide_block_volumes(cluster.slot) {
             tracing::warn!(%error, "udev may examine what pods write to block volumes");
         }
         end_unplanned(&layout, &cluster, &facts).await;
@@ -144,7 +145,7 @@ async fn end_unplanned(layout: &Layout, cluster: &Cluster, facts: &plan::Facts) 
     end_of_kind(layout, cluster, facts, gateway::NAME, |node| gateway::runs_on(cluster, node)).await;
     if !cluster.networking.is_encrypted() {
         end_of_kind(layout, cluster, facts, keelson_mesh::PROCESS, |_| false).await;
-        if let Err(error) = machine::wireguard::remove(layout, cluster).await {
+        if let Err(error) = host::wireguard::remove(layout, cluster).await {
             tracing::error!(%error, "what is left of the encrypted network may block the traffic of pods");
         }
     }

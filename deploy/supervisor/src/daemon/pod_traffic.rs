@@ -5,16 +5,16 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use keelson_cli::Result;
+use keelson_machine::cluster::{Cluster, Layout};
+use keelson_machine::host::firewall::{Filter, host_ports};
+use keelson_machine::host::{firewall, forwarding};
 use keelson_nftables::dump;
 use keelson_objects::keys::CLOSED_HOST_PORTS;
 use keelson_process::next_poll;
+use keelson_terminal::Result;
 use tokio::sync::watch;
 
 use super::conditions::{self, POD_TRAFFIC_BLOCKED, RETRY};
-use crate::cluster::{Cluster, Layout};
-use crate::machine::firewall::{self, Filter, host_ports};
-use crate::machine::forwarding;
 
 const PERIOD: Duration = Duration::from_secs(2);
 /// The legacy iptables does not tell whether anything has changed, so it is listed at every so many polls.

@@ -4,17 +4,18 @@ use std::fs::OpenOptions;
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use keelson_cli::{Error, Result};
+use keelson_machine::cluster::Layout;
+use keelson_machine::files;
+use keelson_machine::plan::{ProcessSpec, Stage, gateway};
+use keelson_machine::processes::{Child, GRACE, Presence, Record};
 use keelson_process::{Backoff, SocketStore, next_poll, supervised};
+use keelson_terminal::{Error, Result};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::stopping::note_stop;
-use crate::cluster::Layout;
-use crate::plan::{ProcessSpec, Stage, gateway};
-use crate::processes::{Child, GRACE, Presence, Record};
+use crate::hangs;
 use crate::runtime::{self, images};
-use crate::{files, hangs};
 
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(10));
 /// A process that ran this long was well: its next restart is quick again.

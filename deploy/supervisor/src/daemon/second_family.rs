@@ -4,12 +4,12 @@
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Node;
-use keelson_cli::{retry, say};
 use keelson_client::Client;
+use keelson_machine::api;
+use keelson_machine::cluster::{Cluster, Ranges};
+use keelson_terminal::{retry, say};
 
 use super::shared_network;
-use crate::api;
-use crate::cluster::{Cluster, Ranges};
 
 const ANNOTATION: &str = "keelson.dev/ranges";
 const POLL: Duration = Duration::from_millis(200);

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use keelson_cli::{Result, in_time, retry};
 use keelson_client::{Client, Patch, Resource};
+use keelson_terminal::{Result, in_time, retry};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;

@@ -2,14 +2,15 @@
 
 use std::time::Duration;
 
-use keelson_cli::{Error, Result, output};
+use keelson_machine::cluster::{Cluster, Layout};
+use keelson_machine::host::containers::processes_in;
+use keelson_machine::host::{containers, mounts};
+use keelson_machine::plan::ProcessSpec;
+use keelson_machine::processes::{GRACE, Presence, Record, end_process, supervisor};
+use keelson_machine::{files, plan, processes};
+use keelson_terminal::{Error, Result, output};
 
-use crate::cluster::{Cluster, Layout};
-use crate::machine::containers::{self, processes_in};
-use crate::machine::mounts;
-use crate::plan::{self, ProcessSpec};
-use crate::processes::{self, GRACE, Presence, Record, end_process, supervisor};
-use crate::{files, runtime};
+use crate::runtime;
 
 /// Seconds that pods get whose data is about to be removed, and containers that no agent could end.
 pub const SHORT_GRACE: u32 = 10;
@@ -65,9 +66,9 @@ async fn run_once(layout: &Layout, agent: &ProcessSpec, flag: String, limit: Dur
 /// Ends the supervisor without its processes, then the node agents, so that containers can be ended for good.
 pub async fn stop_agents(layout: &Layout, cluster: &Cluster, facts: &plan::Facts) {
     // A task may start a supervisor, and a supervisor a task.
-    crate::fleet::end_tasks(layout);
+    keelson_membership::fleet::end_tasks(layout);
     supervisor::end(layout).await;
-    crate::fleet::end_tasks(layout);
+    keelson_membership::fleet::end_tasks(layout);
     for process in plan::processes(cluster, layout, facts).iter().filter(|process| process.is("nodeagent")) {
         // One that stays has been killed, and starts nothing any more.
         end_in_time(layout, process).await;

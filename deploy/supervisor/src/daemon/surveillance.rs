@@ -6,19 +6,20 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
-use keelson_cli::{Error, Result};
 use keelson_client::{Client, annotation};
+use keelson_machine::cluster::{Cluster, Layout, Mark, Network, REMOVED, Server, servers};
+use keelson_machine::pki::kubeconfig;
+use keelson_machine::processes::supervisor;
+use keelson_machine::{api, host};
+use keelson_membership::certs::{renewal, revoked};
+use keelson_membership::{duplicate, incarnation};
 use keelson_objects::keys::SERVERS;
 use keelson_process::identity::incarnation::ANNOTATION;
 use keelson_process::next_poll;
+use keelson_terminal::{Error, Result};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{encryption, second_family};
-use crate::certs::{renewal, revoked};
-use crate::cluster::{Cluster, Layout, Mark, Network, REMOVED, Server, servers};
-use crate::pki::kubeconfig;
-use crate::processes::supervisor;
-use crate::{api, duplicate, incarnation, machine};
 
 const PERIOD: Duration = Duration::from_secs(2);
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -140,14 +141,13 @@ async fn follow_address(layout: &Layout, cluster: &Cluster) {
         if keeps_its_only_address(cluster) && duplicate::refuse(layout).is_ok() {
             continue;
         }
-        if let Err(error) = machine::network::ensure_overlay_addresses(cluster).await {
+        if let Err(error) = host::network::ensure_overlay_addresses(cluster).await {
             tracing::warn!(%error, "other nodes cannot reach this one");
         }
         stop_if_duplicate(layout, cluster, None).await;
         let (own, before) = (layout.clone(), cluster.clone());
-        let choose = move || {
-            machine::choose_address(&own, &before).map(|first| (first, machine::choose_second_address(&before)))
-        };
+        let choose =
+            move || host::choose_address(&own, &before).map(|first| (first, host::choose_second_address(&before)));
         // A machine that is off every network waits for the next one.
         if let Ok(Ok((address, second))) = keelson_process::spawn_blocking(choose).await
             && !address.is_loopback()
@@ -161,7 +161,7 @@ async fn follow_address(layout: &Layout, cluster: &Cluster) {
 
 /// The usual case, in which there is nothing to choose and nobody to look for at an earlier address.
 fn keeps_its_only_address(cluster: &Cluster) -> bool {
-    let is_kept = cluster.address.is_some_and(|address| !address.is_loopback() && machine::is_here(address));
+    let is_kept = cluster.address.is_some_and(|address| !address.is_loopback() && host::is_here(address));
     is_kept && cluster.ranges.pods.second.is_none()
 }
 

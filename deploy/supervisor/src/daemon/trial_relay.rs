@@ -5,10 +5,9 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use futures::StreamExt;
+use keelson_machine::cluster::{Cluster, namespace_file};
 use nix::sched::{CloneFlags, setns};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
-
-use crate::cluster::{Cluster, namespace_file};
 
 const CONNECTIONS: usize = 256;
 const RETRY: Duration = Duration::from_secs(1);

@@ -8,10 +8,9 @@ use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
 
+use keelson_machine::cluster::Layout;
+use keelson_machine::processes::supervisor::NOTIFY_SOCKET;
 use keelson_process::next_poll;
-
-use crate::cluster::Layout;
-use crate::processes::supervisor::NOTIFY_SOCKET;
 
 const START_POLL: Duration = Duration::from_secs(2);
 const PERIOD: Duration = Duration::from_secs(16);

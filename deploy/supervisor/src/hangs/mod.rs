@@ -11,13 +11,12 @@ mod threads;
 
 use std::time::{Duration, Instant};
 
-use keelson_process::next_poll;
-
-use crate::cluster::Layout;
-use crate::plan::{ProcessSpec, Stage};
-use crate::processes::{Child, Record, supervisor};
-use crate::store::{Access, records};
 use detector::{Detector, PROBE_PERIOD, SAMPLE_PERIOD, Sign, Verdict};
+use keelson_machine::cluster::Layout;
+use keelson_machine::plan::{ProcessSpec, Stage};
+use keelson_machine::processes::{Child, Record, supervisor};
+use keelson_machine::store::{Access, records};
+use keelson_process::next_poll;
 use notes::Note;
 use probe::Probe;
 use threads::Sample;

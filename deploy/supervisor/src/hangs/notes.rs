@@ -4,14 +4,14 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use jiff::Timestamp;
+use keelson_machine::cluster::Layout;
+use keelson_machine::files;
+use keelson_machine::processes::Record;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
 use super::detector::STOPPED;
 use super::threads::Sample;
-use crate::cluster::Layout;
-use crate::files;
-use crate::processes::Record;
 
 /// A replacement is mentioned, and counts towards the back-off, for so long. It exceeds the longest back-off.
 const REMEMBERED: Duration = Duration::from_secs(2 * 3600);

@@ -6,13 +6,13 @@ use std::time::Duration;
 use containerd_client::services::v1::DeleteRequest;
 use containerd_client::services::v1::leases_client::LeasesClient;
 use futures::future::BoxFuture;
+use keelson_machine::cluster::Layout;
+use keelson_machine::plan::ProcessSpec;
 use keelson_process::liveness;
 use tonic::metadata::MetadataValue;
 use tonic::transport::{Channel, Endpoint};
 
 use super::detector::{SAMPLE_PERIOD, Sign};
-use crate::cluster::Layout;
-use crate::plan::ProcessSpec;
 
 pub struct Probe {
     socket: PathBuf,

@@ -5,8 +5,9 @@ use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use keelson_machine::files;
+
 use super::detector::Activity;
-use crate::files;
 
 /// Less I/O between two samples may be only the lines of a log.
 const BUSY_BYTES: u64 = 64 << 10;

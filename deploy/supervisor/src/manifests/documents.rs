@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use keelson_cli::Result;
-use keelson_cli::manifests::{self, parse};
+use keelson_machine::cluster::Layout;
+use keelson_machine::files;
+use keelson_remote::manifests;
+use keelson_remote::manifests::parse;
+use keelson_terminal::Result;
 use serde_json::Value;
-
-use crate::cluster::Layout;
-use crate::files;
 
 const MAX_FILE_BYTES: u64 = 32 << 20;
 

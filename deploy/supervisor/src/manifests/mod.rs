@@ -14,14 +14,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use keelson_cli::{Error, Result};
+use keelson_machine::cluster::{Cluster, Layout};
+use keelson_machine::files;
+use keelson_membership::fleet;
 use keelson_process::{Backoff, next_poll};
+use keelson_terminal::{Error, Result};
+use rest::Rest;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-
-use crate::cluster::{Cluster, Layout};
-use crate::{files, fleet};
-use rest::Rest;
 
 const POLL: Duration = Duration::from_secs(2);
 /// After this long, what somebody has changed or deleted is put back.

@@ -3,12 +3,11 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use keelson_cli::{Error, Result};
+use keelson_machine::api;
+use keelson_machine::cluster::{Cluster, Layout};
+use keelson_terminal::{Error, Result};
 use reqwest::{Method, StatusCode};
 use serde_json::{Value, json};
-
-use crate::api;
-use crate::cluster::{Cluster, Layout};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 

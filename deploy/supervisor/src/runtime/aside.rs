@@ -2,10 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
-use keelson_cli::Result;
-
-use crate::files;
-use crate::machine::Table;
+use keelson_machine::files;
+use keelson_machine::host::Table;
+use keelson_terminal::Result;
 
 const NAME: &str = "keelson-set-aside";
 /// A plugin's directory may have a disk of its own, and so may its `snapshots` or `blobs`.
@@ -69,8 +68,9 @@ pub fn remove(root: &Path) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use keelson_machine::testing::in_a_namespace;
+
     use super::*;
-    use crate::testing::in_a_namespace;
 
     #[test]
     fn files_stay_on_their_disks_until_room_is_short() {

@@ -5,12 +5,12 @@ use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
-use keelson_cli::{Error, Result};
 use keelson_files::damage::{Failure, examine};
+use keelson_machine::files;
+use keelson_machine::plan::containerd::{CONTENT, OVERLAYFS};
+use keelson_terminal::{Error, Result};
 
 use super::bolt;
-use crate::files;
-use crate::plan::containerd::{CONTENT, OVERLAYFS};
 
 pub(super) const METADATA: &str = "io.containerd.metadata.v1.bolt/meta.db";
 const NATIVE: &str = "io.containerd.snapshotter.v1.native";

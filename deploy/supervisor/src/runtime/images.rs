@@ -8,15 +8,15 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use keelson_cli::images::write_tar;
-use keelson_cli::{Error, Result};
-pub use keelson_images::whole_name;
+use keelson_machine::cluster::Layout;
+use keelson_machine::files;
+use keelson_machine::plan::containerd;
+use keelson_pushed_images::archive::write_tar;
+pub use keelson_pushed_images::whole_name;
+use keelson_terminal::{Error, Result};
 use serde_json::Value;
 
 use super::loaded_images;
-use crate::cluster::Layout;
-use crate::files;
-use crate::plan::containerd;
 
 /// The agent does not collect such an image as garbage: no registry would give it back.
 const PINNED: &str = "io.cri-containerd.pinned=pinned";
@@ -123,7 +123,7 @@ fn load(socket: &Path, archive: &Path) -> io::Result<Vec<String>> {
     let mut loaded = names.iter().map(pin).collect::<io::Result<Vec<_>>>()?;
     // Podman calls `app:1` `localhost/app:1`.
     for name in loaded.clone() {
-        if let Some(typed) = keelson_images::typed_name(&name).filter(|typed| !loaded.contains(typed)) {
+        if let Some(typed) = keelson_pushed_images::typed_name(&name).filter(|typed| !loaded.contains(typed)) {
             ctr(socket, &["tag", "--force", &name, &typed], None)?;
             loaded.push(pin(&typed)?);
         }

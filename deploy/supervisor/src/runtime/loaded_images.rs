@@ -5,14 +5,13 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use keelson_cli::Result;
+use keelson_machine::cluster::Layout;
+use keelson_machine::files;
+use keelson_machine::plan::containerd;
+use keelson_terminal::Result;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
-
-use crate::cluster::Layout;
-use crate::files;
-use crate::plan::containerd;
 
 /// The largest manifest that an agent reads.
 const MAX_MANIFEST_BYTES: u64 = 4 << 20;
@@ -135,8 +134,9 @@ pub fn problems(layout: &Layout, node: &str) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    use keelson_machine::testing::in_a_namespace;
+
     use super::*;
-    use crate::testing::in_a_namespace;
 
     #[test]
     fn blobs_are_salvaged_from_a_disk_of_their_own() {

@@ -3,18 +3,18 @@
 
 use std::path::{Path, PathBuf};
 
-use keelson_cli::{Error, Result};
-use keelson_objects::storage::damage::RUNTIME_RESET_FILE;
+use keelson_machine::cluster::{Cluster, Layout};
+use keelson_machine::host::{containers, mounts};
+use keelson_machine::plan::containerd;
+use keelson_machine::processes::{Presence, Record};
+use keelson_machine::{files, plan};
+use keelson_terminal::{Error, Result};
+use keelson_volumes::storage::damage::RUNTIME_RESET_FILE;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use super::databases::{self, Finding};
 use super::{aside, loaded_images};
-use crate::cluster::{Cluster, Layout};
-use crate::files;
-use crate::machine::{containers, mounts};
-use crate::plan::{self, containerd};
-use crate::processes::{Presence, Record};
 
 const GRACE_SECONDS: u32 = 10;
 

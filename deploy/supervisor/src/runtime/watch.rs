@@ -5,14 +5,14 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use keelson_cli::{Error, Result};
+use keelson_machine::cluster::{Cluster, Followed, Layout};
+use keelson_machine::plan::containerd;
+use keelson_machine::processes::Record;
+use keelson_machine::{files, host, plan, processes};
 use keelson_process::next_poll;
+use keelson_terminal::{Error, Result};
 
 use super::{aside, databases, loaded_images, repair};
-use crate::cluster::{Cluster, Followed, Layout};
-use crate::plan::{self, containerd};
-use crate::processes::{self, Record};
-use crate::{files, machine};
 
 const PERIOD: Duration = Duration::from_secs(2);
 /// After a containerd has run this long, and has its loaded images again, the files of the one before it go.
@@ -80,7 +80,7 @@ async fn check(layout: &Layout, cluster: &Cluster, node: &str, compared: &mut Ve
 }
 
 async fn restart(layout: &Layout, cluster: &Cluster, node: &str) {
-    let processes = plan::processes(cluster, layout, &machine::facts());
+    let processes = plan::processes(cluster, layout, &host::facts());
     for process in processes.iter().filter(|process| process.name == repair::process(node)) {
         processes::end_process(layout, process).await;
     }

@@ -2,18 +2,17 @@
 
 use http::request::Parts;
 use http::{Response, StatusCode, header};
+use keelson_grpc::observation::response::Reason;
 use keelson_routing::rule::BasicAuth;
-use keelson_wire::observation::response::Reason;
 
 use super::asked::Asked;
 use super::download::Content;
 use super::failure::{Failure, LONG_REDIRECT, MISCONFIGURED};
-use super::headers;
 use super::identity::Identity;
 use super::peer::Record;
 use super::replies::{redirect, text};
 use super::routing::Routed;
-use super::sign_on;
+use super::{headers, sign_on};
 
 /// Returns true if the rule takes credentials, which [`check_credentials`] must then check.
 pub fn check_address(asked: &Asked<'_>, routed: &Routed) -> Result<bool, Failure> {

@@ -3,11 +3,11 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use keelson_grpc::observation::response::Reason;
+use keelson_grpc::observation::{Response, Seen};
 use keelson_process::recent::{RETENTION, Recent};
 use keelson_routing::meta::Origin;
 use keelson_routing::rule::Protocol;
-use keelson_wire::observation::response::Reason;
-use keelson_wire::observation::{Response, Seen};
 
 const OF_NAMESPACE: usize = 64;
 const OF_ALL: usize = 1024;

@@ -1,7 +1,7 @@
 //! Why the gateway does not pass a request on.
 
 use http::StatusCode;
-use keelson_wire::observation::response::Reason;
+use keelson_grpc::observation::response::Reason;
 
 #[derive(Clone, Copy, Debug)]
 pub struct Failure {

@@ -10,8 +10,8 @@ use http_body::Body as _;
 use hyper::body::Incoming;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
+use keelson_grpc::observation::response::Reason;
 use keelson_routing::rule::{Protocol, Settings, Timeouts};
-use keelson_wire::observation::response::Reason;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::backend::{Backend, Endpoint};

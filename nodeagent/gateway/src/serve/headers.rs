@@ -7,10 +7,10 @@ use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use http::request::Parts;
 use http::{StatusCode, Version};
 use keelson_formats::host::without_brackets;
+use keelson_grpc::observation::response::Reason;
 use keelson_routing::header_names::{canonical, is_set_by_gateway};
 use keelson_routing::middleware::{Template, Variables};
 use keelson_routing::rule::{Cookie, Settings};
-use keelson_wire::observation::response::Reason;
 
 use super::failure::Failure;
 use super::peer::Peer;

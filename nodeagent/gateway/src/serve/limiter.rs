@@ -5,9 +5,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use http::StatusCode;
+use keelson_grpc::observation::response::Reason;
 use keelson_routing::meta::Origin;
 use keelson_routing::middleware::Limits;
-use keelson_wire::observation::response::Reason;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 

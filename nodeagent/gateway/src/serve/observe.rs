@@ -7,13 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, Uri, Version};
+use keelson_grpc::observation::Response;
+use keelson_grpc::observation::response::Reason;
 use keelson_process::metrics::Metrics;
 use keelson_process::{telemetry, traced};
 use keelson_routing::meta::Origin;
 use keelson_routing::rule::Protocol;
 use keelson_routing::table::Table;
-use keelson_wire::observation::Response;
-use keelson_wire::observation::response::Reason;
 use parking_lot::Mutex;
 use prometheus_client::encoding::{EncodeLabelSet, LabelSetEncoder};
 use prometheus_client::metrics::counter::Counter;

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use http::{HeaderMap, Request, Response, StatusCode, header};
 use http_body::Body as _;
+use keelson_grpc::observation::response::Reason;
 use keelson_routing::header_names::is_credential;
 use keelson_routing::middleware::{SignOn, Variables};
 use keelson_routing::path::Path;
-use keelson_wire::observation::response::Reason;
 use tokio::time::timeout;
 
 use super::backend::Backend;

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Secret;
-use keelson_claims::reservations::{self, Reservations};
 use keelson_client::ObjectKey;
 use keelson_client::informer::Snapshot;
+use keelson_host_claims::reservations::{self, Reservations};
 use keelson_routing::backend_tls::CaSource;
 use keelson_routing::meta::{Meta, annotation};
 use keelson_routing::middleware::Authority;

@@ -22,8 +22,7 @@ pub use capabilities::Capabilities;
 use config::{NetworkList, Plugin};
 pub use config::{OWN_CONFIGURATION, has_foreign_configuration};
 pub use error::Error;
-pub use namespace::NetworkNamespaces;
-pub use namespace::STANDARD_DIRECTORY;
+pub use namespace::{NetworkNamespaces, STANDARD_DIRECTORY};
 use plugin::{Command, Invocation, Plugins};
 use serde_json::{Value, json};
 use tracing::{debug, warn};
@@ -243,3 +242,6 @@ fn addresses(result: &Value) -> Result<Vec<IpAddr>, Error> {
 
 #[cfg(test)]
 mod tests;
+
+/// Of interfaces that carry more than any Ethernet does, such as loopback.
+pub const MAX_MTU: u32 = 9000;

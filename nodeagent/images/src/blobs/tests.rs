@@ -2,7 +2,7 @@ use std::io;
 use std::time::Duration;
 
 use futures::TryStreamExt as _;
-use keelson_images::{Blob, Scope};
+use keelson_pushed_images::{Blob, Scope};
 use nodeagent_host::machine::thresholds::Thresholds;
 use serde_json::json;
 

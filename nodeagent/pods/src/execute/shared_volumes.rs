@@ -1,4 +1,4 @@
-//! Gives a pod its [shared volumes](keelson_volume::sharing), and restarts its containers when one of them has a new server.
+//! Gives a pod its [shared volumes](keelson_volumes::sharing), and restarts its containers when one of them has a new server.
 
 use std::io;
 use std::path::Path;
@@ -8,7 +8,7 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{PersistentVolume, Volume};
 use keelson_client::local_volumes::{image_mode, state_of};
 use keelson_process::BoxError;
-use keelson_volume::{mount_options, primary};
+use keelson_volumes::{mount_options, primary};
 use nodeagent_host::untrusted::blocking;
 use nodeagent_resources::spec;
 use nodeagent_resources::time::later;

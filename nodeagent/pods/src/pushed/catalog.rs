@@ -9,9 +9,9 @@ use k8s_openapi::api::core::v1::{ConfigMap, Namespace};
 use keelson_client::Client;
 use keelson_client::informer::{Informer, InformerOptions};
 use keelson_files::Durable;
-use keelson_images::catalog::{KEY, NAME, NAMESPACE};
-use keelson_images::{Catalog, Image};
 use keelson_process::{BoxError, Shutdown};
+use keelson_pushed_images::catalog::{KEY, NAME, NAMESPACE};
+use keelson_pushed_images::{Catalog, Image};
 use parking_lot::Mutex;
 use tokio::time::timeout;
 

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::TryStreamExt as _;
-use keelson_images::catalog::Content;
-use keelson_images::placement::is_kept_by;
-use keelson_images::protocol::Hold;
-use keelson_images::{Blob, MAX_DOCUMENTS, Scope};
 use keelson_process::BoxError;
+use keelson_pushed_images::catalog::Content;
+use keelson_pushed_images::placement::is_kept_by;
+use keelson_pushed_images::protocol::Hold;
+use keelson_pushed_images::{Blob, MAX_DOCUMENTS, Scope};
 use nodeagent_host::fairness::KeyedSemaphore;
 use nodeagent_images::blobs::{Files, Peers};
 

@@ -10,11 +10,10 @@ use k8s_openapi::api::core::v1::{ObjectReference, PersistentVolume};
 use keelson_client::local_volumes::{image_mode, shape, state_of};
 use keelson_client::storage::claim_of;
 use keelson_files::{Durable, Volatile};
-use keelson_objects::storage::directories::{FINALIZER, NODE, PROVISIONER};
-use keelson_objects::storage::kept;
-use keelson_objects::storage::{PROVISIONED_BY, VOLUME_PROTECTION, sized};
-use keelson_volume::mount_options;
-use keelson_volume::retired::Owner;
+use keelson_volumes::mount_options;
+use keelson_volumes::retired::Owner;
+use keelson_volumes::storage::directories::{FINALIZER, NODE, PROVISIONER};
+use keelson_volumes::storage::{PROVISIONED_BY, VOLUME_PROTECTION, kept, sized};
 use nodeagent_host::untrusted::if_found;
 use nodeagent_volumes::moves::{Departure, Transit};
 use nodeagent_volumes::record;
@@ -261,7 +260,7 @@ mod tests {
             "spec": {"local": {"path": root.join("volumes").join(name)}, "persistentVolumeReclaimPolicy": "Delete"},
             "status": {"phase": "Released"},
         });
-        keelson_objects::patch::merge_patch(&mut volume, &change);
+        keelson_objects::value::merge_patch(&mut volume, &change);
         serde_json::from_value(volume).expect("a volume")
     }
 

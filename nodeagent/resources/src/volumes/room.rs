@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::PersistentVolume;
-use keelson_objects::storage::kept;
+use keelson_volumes::storage::kept;
 use nodeagent_host::machine::pressure::{Readings, Thresholds};
 use parking_lot::Mutex;
 

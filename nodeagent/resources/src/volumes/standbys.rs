@@ -7,10 +7,10 @@ use k8s_openapi::api::core::v1::PersistentVolume;
 use keelson_client::Client;
 use keelson_client::informer::Informer;
 use keelson_client::local_volumes::{shape, state_of};
-use keelson_objects::storage::sized::Shape;
-use keelson_volume::Volume;
-use keelson_volume::moves::Stage;
-use keelson_volume::replica::Proof;
+use keelson_volumes::Volume;
+use keelson_volumes::moves::Stage;
+use keelson_volumes::replica::Proof;
+use keelson_volumes::storage::sized::Shape;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
@@ -110,7 +110,7 @@ pub async fn fetch(client: &Client, name: &str) -> Result<Option<PersistentVolum
 #[cfg(test)]
 mod tests {
     use futures::FutureExt as _;
-    use keelson_volume::standby::Pair;
+    use keelson_volumes::standby::Pair;
 
     use super::*;
 

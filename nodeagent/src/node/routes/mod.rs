@@ -21,14 +21,14 @@ pub use error::Error;
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
 use keelson_client::cloud;
+use keelson_client::nodes::pod_subnets;
 pub use kernel::Kernel;
+use nodeagent_host::network::MAX_MTU;
 pub use notices::Notices;
 
 /// What a tunnel adds to each packet, at most: the figure that upstream's network plugins reckon with.
 const TUNNEL_OVERHEAD: u32 = 50;
 const TUNNEL_OVERHEAD_IPV6: u32 = 70;
-/// Of interfaces that carry more than any Ethernet does, such as loopback.
-pub(crate) const MAX_MTU: u32 = 9000;
 
 /// With the value `always` on either of two nodes: their link drops packets from addresses that it has not given out, as clouds' do.
 const TUNNEL_LABEL: &str = "keelson.dev/tunnel";
@@ -108,7 +108,7 @@ impl Origin {
         };
         let tunnel = self.uplinks.first().and_then(|uplink| of_family(uplink.network)).map(Way::Tunnel);
         let way = |subnet| Some((subnet, of_family(subnet).filter(is_near).map(Way::Link).or(tunnel)?));
-        subnets(node).into_iter().filter_map(way).collect()
+        pod_subnets(node).into_iter().filter_map(way).collect()
     }
 }
 
@@ -125,16 +125,6 @@ fn wants_tunnels(node: &Node) -> bool {
 
 fn has_tunnel_label(node: &Node) -> bool {
     node.metadata.labels.as_ref().and_then(|labels| labels.get(TUNNEL_LABEL)).is_some_and(|value| value == "always")
-}
-
-/// Where a node's pods have their addresses.
-pub fn subnets(node: &Node) -> Vec<IpNet> {
-    let Some(spec) = &node.spec else { return Vec::new() };
-    let texts = match &spec.pod_cidrs {
-        Some(all) if !all.is_empty() => all.clone(),
-        _ => spec.pod_cidr.clone().into_iter().collect(),
-    };
-    texts.iter().filter_map(|text| text.parse::<IpNet>().ok()).map(|subnet| subnet.trunc()).collect()
 }
 
 /// What a pod may send in one packet so that it arrives wherever its way leads.

@@ -17,15 +17,15 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use capture::Capture;
 use jiff::Timestamp;
-use keelson_copier::{Consistency, Copied, Source};
+use keelson_volumes::copier::{Consistency, Copied, Source};
+use volume::Volume;
 
 use crate::agent::{Request, ask, while_paused};
 use crate::link::Link;
 use crate::sized::Images;
 use crate::sized::mirror::{self, Mirror};
-use capture::Capture;
-use volume::Volume;
 
 /// A live pass is repeated only if it took at least this long and moved [`SMALL_PASS_BYTES`]. Then so much may have changed
 /// meanwhile that another pass shortens the pause.

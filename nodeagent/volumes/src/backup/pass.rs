@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use keelson_copier::{Size, TOP};
+use keelson_volumes::copier::{Size, TOP};
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use parking_lot::Mutex;
 use rustic_core::repofile::SnapshotFile;

@@ -1,6 +1,6 @@
 //! Describes the copy of a volume from which a snapshot was read. It is stored as JSON in the snapshot's description.
 
-use keelson_volume::lineage::Lineage;
+use keelson_volumes::lineage::Lineage;
 use rustic_core::repofile::SnapshotFile;
 use serde::{Deserialize, Serialize};
 

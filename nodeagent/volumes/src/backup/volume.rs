@@ -9,10 +9,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
-use keelson_copier::{Consistency, Copied, Source, TOP};
 use keelson_files::Durable;
-use keelson_objects::storage::sized::Mode;
-use keelson_volume::lineage::Lineage;
+use keelson_volumes::copier::{Consistency, Copied, Source, TOP};
+use keelson_volumes::lineage::Lineage;
+use keelson_volumes::storage::sized::Mode;
 use rustic_core::repofile::{SnapshotFile, SnapshotId};
 
 use super::pass::{self, Account, Content, Item};

@@ -3,8 +3,8 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use keelson_copier::AWAITED;
 use keelson_files::Durable;
+use keelson_volumes::copier::AWAITED;
 
 use crate::repository::plain_name;
 

@@ -6,7 +6,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Component, Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
-use keelson_volume::lineage::Lineage;
+use keelson_volumes::lineage::Lineage;
 use nix::sys::statfs::{self, FsType};
 
 use crate::untrusted::{Handle, if_found};

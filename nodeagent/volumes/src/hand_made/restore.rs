@@ -9,8 +9,8 @@ use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-use keelson_copier::{Fill, Occupancy, PathInspection, Restored, Size, TOP};
 use keelson_files::Durable;
+use keelson_volumes::copier::{Fill, Occupancy, PathInspection, Restored, Size, TOP};
 
 use super::{Location, awaited};
 use crate::create::set_metadata;

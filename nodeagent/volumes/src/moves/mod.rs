@@ -17,16 +17,16 @@ use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use keelson_copier::{TOP, frame};
+use keelson_volumes::copier::{TOP, frame};
+use receiver::Room;
+use sender::{Changes, Sender};
 use serde::{Deserialize, Serialize};
+pub(crate) use transit::UNCHECKED;
+pub use transit::{Departure, Transit};
 
 use crate::kernel::yielding;
 use crate::sized::mirror::Mirror;
 use crate::sized::{Images, Scratch, Slot};
-use receiver::Room;
-use sender::{Changes, Sender};
-pub(crate) use transit::UNCHECKED;
-pub use transit::{Departure, Transit};
 
 /// The first argument that makes the agent's binary run as one end of a move.
 pub const ARGUMENT: &str = "move-volume";

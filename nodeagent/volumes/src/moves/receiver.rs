@@ -9,8 +9,8 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
 use bytesize::ByteSize;
-use keelson_copier::{TOP, frame};
 use keelson_files::{Durable, Volatile, sync_file_system};
+use keelson_volumes::copier::{TOP, frame};
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use prost::Message as _;
 use rustic_core::repofile::Node;

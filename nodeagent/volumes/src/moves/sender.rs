@@ -10,16 +10,15 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use keelson_copier::frame;
+use keelson_volumes::copier::frame;
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use prost::Message as _;
 
 use super::protocol::{Checksummer, IMAGE, Message, Reply};
-use crate::extents;
-use crate::kernel;
 use crate::sized::mirror::Mirror;
 use crate::untrusted::Handle;
 use crate::walk::{Found, Walk, unreadable};
+use crate::{extents, kernel};
 
 /// The usual maximum of blocks in a volume. The block size grows with the volume, which bounds the memory for checksums.
 const USUAL_BLOCKS: u64 = 1 << 20;

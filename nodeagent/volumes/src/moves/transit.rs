@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
 use keelson_files::Durable;
-use keelson_volume::retired::{Fate, Kind};
+use keelson_volumes::retired::{Fate, Kind};
 
 use super::protocol::IMAGE;
 use crate::retired::Area;

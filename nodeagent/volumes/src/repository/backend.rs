@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use keelson_copier::{File, Key, Kind, Request};
+use keelson_volumes::copier::{File, Key, Kind, Request};
 use parking_lot::Mutex;
 use rustic_core::repofile::{IndexFile, MasterKey};
 use rustic_core::{

@@ -6,7 +6,7 @@ use std::path::{Component, Path};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use keelson_copier::{Key, TOP};
+use keelson_volumes::copier::{Key, TOP};
 use rustic_core::repofile::{BlobType, Node, NodeType, SnapshotFile, Tree};
 use rustic_core::{DataId, Id, IndexedFullStatus, Repository, TreeId};
 

@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 use std::io;
 use std::path::Path;
 
-use keelson_copier::{Size, Survey};
+use keelson_volumes::copier::{Size, Survey};
 use rustic_core::repofile::Node;
 use rustic_core::{DataId, TreeId};
 

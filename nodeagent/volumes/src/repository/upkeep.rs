@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 
 use bytesize::ByteSize;
-use keelson_copier::Key;
+use keelson_volumes::copier::Key;
 use rustic_core::repofile::{Chunker, KeyId, SnapshotFile};
 use rustic_core::{
     ConfigOptions, FileType, KeyOptions, LimitOption, PruneOptions, RepairIndexOptions, WriteBackend as _,

@@ -7,19 +7,19 @@ use std::fs::File;
 use std::io;
 use std::path::Path;
 
-use keelson_copier::{Damage, Fill, Inspection, RestoreOptions, Restored, TOP, UNFINISHED};
 use keelson_files::Durable;
-use keelson_objects::storage::sized::{Mode, Shape};
-use keelson_volume::image::with_slack;
-use keelson_volume::lineage::Lineage;
-use keelson_volume::retired::{Fate, Kind};
+use keelson_volumes::copier::{Damage, Fill, Inspection, RestoreOptions, Restored, TOP, UNFINISHED};
+use keelson_volumes::image::with_slack;
+use keelson_volumes::lineage::Lineage;
+use keelson_volumes::retired::{Fate, Kind};
+use keelson_volumes::storage::sized::{Mode, Shape};
+pub use room::Room;
+pub use writer::Writer;
 
 use crate::record;
 use crate::repository::{Snapshot, plain_name};
 use crate::sized::{Images, Slot};
 use crate::untrusted::{if_found, remove_tree};
-pub use room::Room;
-pub use writer::Writer;
 
 pub fn inspect(images: &Images, name: &str, fill: Fill) -> io::Result<Inspection> {
     let is_begun = images.pool.folder.join(UNFINISHED).join(plain_name(name.as_ref())?).join(TOP).exists();

@@ -3,7 +3,7 @@
 use std::io;
 use std::os::fd::AsFd;
 
-use keelson_copier::{Fill, Size};
+use keelson_volumes::copier::{Fill, Size};
 
 use crate::kernel::Disk;
 use crate::sized::Pool;

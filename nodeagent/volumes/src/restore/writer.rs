@@ -12,8 +12,8 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use keelson_copier::{Damage, TOP};
 use keelson_files::Durable;
+use keelson_volumes::copier::{Damage, TOP};
 use rustic_core::repofile::{Node, NodeType};
 
 use super::room::Room;

@@ -11,16 +11,16 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use jiff::Timestamp;
-use keelson_copier::RETIRED;
 use keelson_files::Durable;
-use keelson_objects::storage::sized::{self, Mode, Shape};
-use keelson_volume::retired::{Fate, Kind, Retired};
+use keelson_volumes::copier::RETIRED;
+use keelson_volumes::retired::{Fate, Kind, Retired};
+use keelson_volumes::storage::sized;
+use keelson_volumes::storage::sized::{Mode, Shape};
 use serde_json::json;
 
 use super::owner;
-use crate::extents;
-use crate::image_files;
 use crate::untrusted::{Handle, Mounts, if_found, remove_tree, walk};
+use crate::{extents, image_files};
 
 const FREEING: &str = "freeing@";
 /// The attribute of a retired directory that has its size in bytes.

@@ -1,4 +1,4 @@
-//! Keeps the [retired copies](keelson_volume::retired) of a node, and is the only code that frees them. All functions here block.
+//! Keeps the [retired copies](keelson_volumes::retired) of a node, and is the only code that frees them. All functions here block.
 //!
 //! A copy is retired by a rename or a reflink into `.retired`, which lies beside the directory volumes, and in the pool. Its name
 //! there holds all state, so each step is one rename, and takes no room.
@@ -11,15 +11,13 @@ mod tests;
 use std::io;
 use std::path::PathBuf;
 
+pub(crate) use area::{Area, Entry, new_copy};
 use bytesize::ByteSize;
 use keelson_files::Durable;
-use keelson_volume::retired::{Fate, Kind, Retired};
+use keelson_volumes::retired::{Fate, Kind, Retired};
 use xattr::FileExt as _;
 
-use crate::extents;
-use crate::image_files;
-use crate::record;
-pub(crate) use area::{Area, Entry, new_copy};
+use crate::{extents, image_files, record};
 
 /// The directories in which release 0.7.0 kept displaced copies, and the directories of converted volumes.
 const SET_ASIDE: &str = ".set-aside";

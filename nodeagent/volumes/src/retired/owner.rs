@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use keelson_volume::retired::Owner;
+use keelson_volumes::retired::Owner;
 
 pub(crate) const ATTRIBUTE: &str = "trusted.keelson.owner";
 

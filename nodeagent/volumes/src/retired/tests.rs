@@ -2,8 +2,8 @@
 
 use std::io;
 
-use keelson_objects::storage::sized::{Mode, Shape};
-use keelson_volume::retired::{Fate, KEPT_FOR, Kind, Owner};
+use keelson_volumes::retired::{Fate, KEPT_FOR, Kind, Owner};
+use keelson_volumes::storage::sized::{Mode, Shape};
 
 use crate::sized::tests::{BLOCK, Node, SMALL};
 use crate::sized::{Deletion, Slot};

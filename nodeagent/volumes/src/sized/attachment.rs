@@ -9,7 +9,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use keelson_files::Volatile;
-use keelson_objects::storage::sized::{Mode, relative_path};
+use keelson_volumes::storage::sized::{Mode, relative_path};
 use nix::mount::{MsFlags, mount};
 
 use super::loop_device::{self, LoopDevice, make_node};

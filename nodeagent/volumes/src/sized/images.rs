@@ -5,10 +5,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use keelson_copier::{SNAPSHOTS, STANDBYS, TOP};
 use keelson_files::{Durable, sync_file_system};
-use keelson_objects::storage::sized::{MOUNTS, Mode, Shape, relative_path};
-use keelson_volume::retired::{Fate, Kind, Owner};
+use keelson_volumes::copier::{SNAPSHOTS, STANDBYS, TOP};
+use keelson_volumes::retired::{Fate, Kind, Owner};
+use keelson_volumes::storage::sized::{MOUNTS, Mode, Shape, relative_path};
 use serde::{Deserialize, Serialize};
 use xattr::FileExt as _;
 
@@ -16,12 +16,11 @@ use super::attachment::Attachment;
 use super::loop_device::LoopDevice;
 use super::pool::Pool;
 use super::xfs::{self, Mount};
-use crate::extents;
 use crate::image_files::{self, file_name, image_in, lock, names_in};
-use crate::record;
 use crate::repository::plain_name;
 use crate::retired::{Area, owner};
 use crate::untrusted::if_found;
+use crate::{extents, record};
 
 const CONVERTED: &str = ".converted";
 const BASELINES: &str = ".baselines";

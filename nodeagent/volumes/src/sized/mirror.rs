@@ -13,7 +13,7 @@ use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
-use keelson_objects::storage::sized::Mode;
+use keelson_volumes::storage::sized::Mode;
 use parking_lot::Mutex;
 
 use super::attachment::Attachment;

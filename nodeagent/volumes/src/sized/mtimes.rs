@@ -7,7 +7,7 @@
 use std::collections::HashMap;
 use std::time::SystemTime;
 
-use keelson_objects::storage::sized::{MOUNTS, Mode};
+use keelson_volumes::storage::sized::{MOUNTS, Mode};
 
 use super::images::{Images, Slot};
 use crate::image_files::names_in;

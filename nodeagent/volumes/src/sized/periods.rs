@@ -4,8 +4,8 @@ use std::fs::File;
 use std::io;
 use std::path::Path;
 
-use keelson_volume::lineage::Lineage;
-use keelson_volume::outdated::Provenance;
+use keelson_volumes::lineage::Lineage;
+use keelson_volumes::outdated::Provenance;
 use serde::{Deserialize, Serialize};
 
 use super::images::{GENERATION, Images};

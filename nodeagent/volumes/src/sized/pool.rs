@@ -9,9 +9,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use bytesize::ByteSize;
-use keelson_copier::STANDBYS;
 use keelson_files::Durable;
-use keelson_objects::storage::sized::DIRECTORY;
+use keelson_volumes::copier::STANDBYS;
+use keelson_volumes::storage::sized::DIRECTORY;
 use nix::unistd::AccessFlags;
 use serde::{Deserialize, Serialize};
 

@@ -2,9 +2,9 @@
 
 use std::io;
 
-use keelson_copier::UNFINISHED;
 use keelson_files::Durable;
-use keelson_volume::retired::{Fate, Kind, Owner, fate_of_deleted};
+use keelson_volumes::copier::UNFINISHED;
+use keelson_volumes::retired::{Fate, Kind, Owner, fate_of_deleted};
 
 use super::images::{Images, Slot};
 use crate::image_files::lock;

@@ -5,8 +5,8 @@ use std::fs::File;
 use std::io::{self, Seek as _, SeekFrom};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 
-use keelson_objects::storage::sized::Mode;
-use keelson_volume::retired::{Fate, Kind};
+use keelson_volumes::retired::{Fate, Kind};
+use keelson_volumes::storage::sized::Mode;
 
 use super::images::{Images, Slot};
 use super::loop_device::LoopDevice;

@@ -5,7 +5,7 @@ use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use keelson_copier::frame;
+use keelson_volumes::copier::frame;
 use serde::{Deserialize, Serialize};
 use xattr::FileExt as _;
 

@@ -7,8 +7,8 @@ use std::os::unix::net::UnixStream;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
 
-use keelson_copier::frame;
-use keelson_objects::storage::sized::{Mode, Shape};
+use keelson_volumes::copier::frame;
+use keelson_volumes::storage::sized::{Mode, Shape};
 use nix::sched::{CloneFlags, unshare};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};

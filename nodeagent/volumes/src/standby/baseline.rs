@@ -9,14 +9,13 @@ use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::time::SystemTime;
 
-use keelson_volume::replica::Version;
+use keelson_volumes::replica::Version;
 use serde::{Deserialize, Serialize};
 use xattr::FileExt as _;
 
-use crate::extents;
-use crate::image_files;
 use crate::sized::mirror::Mirror;
 use crate::sized::{Images, Scratch, Slot};
+use crate::{extents, image_files};
 
 /// The attribute of a baseline that has its [`Origin`].
 const ORIGIN: &str = "user.keelson.baseline";

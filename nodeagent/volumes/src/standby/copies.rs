@@ -6,22 +6,21 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use keelson_copier::STANDBYS;
 use keelson_files::Durable;
-use keelson_volume::Volume;
-use keelson_volume::replica::{self, Holding, Record};
-use keelson_volume::retired::{Fate, Kind, Owner};
-use keelson_volume::standby::{Checks, DAMAGED, Failover, GivenUp, Verdict};
+use keelson_volumes::Volume;
+use keelson_volumes::copier::STANDBYS;
+use keelson_volumes::replica::{self, Holding, Record};
+use keelson_volumes::retired::{Fate, Kind, Owner};
+use keelson_volumes::standby::{Checks, DAMAGED, Failover, GivenUp, Verdict};
 use xattr::FileExt as _;
 
 use super::journal::{self, read_record, write_record};
 use super::sums::Sums;
 use super::versions::generation_of;
-use crate::image_files;
-use crate::record;
 use crate::retired::{Area, owner};
 use crate::sized::{GENERATION, Images, Slot};
 use crate::untrusted::if_found;
+use crate::{image_files, record};
 
 /// A failover waits only so long while the copies of its group are read.
 const MAX_CHECK_IN_FAILOVER: Duration = Duration::from_secs(10);

@@ -9,9 +9,9 @@ use std::io::{self, BufReader, BufWriter, Write as _};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
-use keelson_copier::frame;
 use keelson_files::{Durable, Volatile};
-use keelson_volume::replica::Record;
+use keelson_volumes::copier::frame;
+use keelson_volumes::replica::Record;
 use xattr::FileExt as _;
 
 use super::protocol::{FRAME_BYTES, Piece};

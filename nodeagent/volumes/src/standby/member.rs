@@ -7,20 +7,19 @@ use std::os::unix::fs::FileExt as _;
 
 use jiff::Timestamp;
 use keelson_files::Durable;
-use keelson_objects::storage::sized::Shape;
-use keelson_volume::image::with_slack;
-use keelson_volume::replica::{self, Grant, Offer, Record, Rejection, Version};
-use keelson_volume::retired::{Fate, Kind};
+use keelson_volumes::image::with_slack;
+use keelson_volumes::replica::{self, Grant, Offer, Record, Rejection, Version};
+use keelson_volumes::retired::{Fate, Kind};
+use keelson_volumes::storage::sized::Shape;
 
 use super::copies::{Copies, Locked};
 use super::journal;
 use super::protocol::{CHECK_INTERVAL, Content, Damaged, Image, PIECE_BYTES, piece_sums, read_pieces};
 use super::sums::Sums;
-use crate::extents;
-use crate::image_files;
 use crate::moves::protocol::Checksummer;
 use crate::retired::Area;
 use crate::sized::Images;
+use crate::{extents, image_files};
 
 pub(super) struct Member {
     pub grant: Grant,

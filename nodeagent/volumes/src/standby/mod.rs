@@ -1,4 +1,4 @@
-//! Keeps [standby copies](keelson_volume::standby) on disk, and runs the two copiers of an update session.
+//! Keeps [standby copies](keelson_volumes::standby) on disk, and runs the two copiers of an update session.
 //!
 //! The sender keeps a [mirror](crate::sized::mirror) of each image, and so knows which blocks have changed. That knowledge ends with
 //! its process, so a session begins from the [baseline], or else by comparing checksums. The receiver changes a whole copy only through a journal. A reflink for
@@ -22,14 +22,14 @@ mod versions;
 use std::io;
 use std::os::unix::net::UnixStream;
 
-use keelson_copier::frame;
-
-use crate::sized::Images;
 pub use copies::Copies;
 pub(crate) use journal::read_record;
+use keelson_volumes::copier::frame;
 pub use protocol::{Checked, Command, Damaged, Notice, Role};
 pub use step_down::{hand_over, set_aside};
 pub use versions::pin_version;
+
+use crate::sized::Images;
 
 /// The first argument that makes the agent's binary run as one end of a session.
 pub const ARGUMENT: &str = "update-standby";

@@ -6,9 +6,9 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
 use std::time::Duration;
 
-use keelson_objects::storage::sized::Shape;
-use keelson_volume::lineage::Lineage;
-use keelson_volume::replica::{Grant, Version};
+use keelson_volumes::lineage::Lineage;
+use keelson_volumes::replica::{Grant, Version};
+use keelson_volumes::storage::sized::Shape;
 use serde::{Deserialize, Serialize};
 
 use crate::extents;

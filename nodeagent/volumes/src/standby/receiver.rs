@@ -5,11 +5,11 @@ use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use keelson_copier::{STANDBYS, frame};
 use keelson_files::Volatile;
-use keelson_objects::storage::sized::Shape;
-use keelson_volume::lineage::Lineage;
-use keelson_volume::replica::{Grant, Offer, Proof};
+use keelson_volumes::copier::{STANDBYS, frame};
+use keelson_volumes::lineage::Lineage;
+use keelson_volumes::replica::{Grant, Offer, Proof};
+use keelson_volumes::storage::sized::Shape;
 
 use super::journal::{self, Journal};
 use super::member::Member;

@@ -5,20 +5,18 @@ use std::io;
 
 use jiff::Timestamp;
 use keelson_files::Durable;
-use keelson_objects::storage::sized::Mode;
-use keelson_volume::replica::Record;
-use keelson_volume::standby::SetAside;
-use keelson_volume::{Volume, primary};
+use keelson_volumes::replica::Record;
+use keelson_volumes::standby::SetAside;
+use keelson_volumes::storage::sized::Mode;
+use keelson_volumes::{Volume, primary};
 
 use super::copies::{Copies, Locked};
 use super::journal::write_record;
 use super::versions::generation_of;
-use crate::extents;
-use crate::image_files;
 use crate::moves::{Departure, Transit, UNCHECKED};
-use crate::record;
 use crate::sized::snapshots::Facts;
 use crate::sized::{Images, Slot};
+use crate::{extents, image_files, record};
 
 /// Gives up the images of a group whose standby has had the last update, calls `on_commit`, and keeps them as whole copies.
 /// `is_checked` says that the standby has been read back whole.

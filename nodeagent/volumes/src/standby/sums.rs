@@ -12,17 +12,16 @@ use std::time::Instant;
 
 use jiff::Timestamp;
 use keelson_files::Durable;
-use keelson_volume::standby::Checks;
+use keelson_volumes::standby::Checks;
 use serde::{Deserialize, Serialize};
 use xattr::FileExt as _;
 
 use super::baseline::{Identity, identity};
 use super::protocol::{COMPARED_BYTES, Content, Damaged, PIECE_BYTES, read_pieces};
-use crate::extents;
-use crate::image_files;
 use crate::moves::protocol::Checksummer;
 use crate::sized::Pool;
 use crate::untrusted::if_found;
+use crate::{extents, image_files};
 
 const DIRECTORY: &str = ".sums";
 /// The attribute of the file that has its [`State`].

@@ -5,27 +5,25 @@ use std::os::unix::fs::FileExt as _;
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
-use keelson_copier::frame;
-use keelson_volume::lineage::Lineage;
-use keelson_volume::moves::Arrival;
-use keelson_volume::outdated::{self, Held, Provenance};
-use keelson_volume::replica::{self, Grant, Offer};
-use keelson_volume::retired::{Fate, Kind};
-use keelson_volume::standby::{DAMAGED, Failover, Freshness, GivenUp, Pair, SetAside};
-use keelson_volume::{Volume, failover};
+use keelson_volumes::copier::frame;
+use keelson_volumes::lineage::Lineage;
+use keelson_volumes::moves::Arrival;
+use keelson_volumes::outdated::{self, Held, Provenance};
+use keelson_volumes::replica::{self, Grant, Offer};
+use keelson_volumes::retired::{Fate, Kind};
+use keelson_volumes::standby::{DAMAGED, Failover, Freshness, GivenUp, Pair, SetAside};
+use keelson_volumes::{Volume, failover};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 
 use super::journal::{self, Journal};
 use super::protocol::{Image, Message, Piece};
 use super::{Checked, Command, Copies, Damaged, Notice, Role, pin_version, serve, set_aside};
-use crate::extents;
-use crate::image_files;
 use crate::moves::protocol::{Checksummer, Reply};
 use crate::moves::{Departure, Transit};
-use crate::record;
 use crate::sized::Slot;
 use crate::sized::tests::{BLOCK, Node, SMALL};
+use crate::{extents, image_files, record};
 
 const NAMES: [&str; 2] = ["v", "w"];
 const KEY: [u8; 16] = [0; 16];
@@ -281,7 +279,7 @@ fn no_update_follows_the_version_that_a_move_takes_along() -> io::Result<()> {
 #[test]
 fn an_image_with_the_slack_of_a_restore_is_accepted() -> io::Result<()> {
     let (a, b) = (Node::new("xfs"), Node::new("xfs"));
-    NAMES.iter().try_for_each(|name| a.images.create(name, keelson_volume::image::with_slack(BLOCK)))?;
+    NAMES.iter().try_for_each(|name| a.images.create(name, keelson_volumes::image::with_slack(BLOCK)))?;
     assert!(matches!(session(&a, &b, |update| update()), Notice::Updated(_)));
     Ok(())
 }

@@ -3,13 +3,12 @@
 use std::fs::File;
 use std::io;
 
-use keelson_volume::lineage::Lineage;
-use keelson_volume::replica::Version;
+use keelson_volumes::lineage::Lineage;
+use keelson_volumes::replica::Version;
 use xattr::FileExt as _;
 
-use crate::image_files;
-use crate::record;
 use crate::sized::{GENERATION, Images, Slot};
+use crate::{image_files, record};
 
 /// The attribute that has the version of the last update. It is on the image's directory, and so outlasts a rollback.
 const VERSION: &str = "user.keelson.version";

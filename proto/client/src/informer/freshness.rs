@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use keelson_wire::api::{self as wire, CallResponse, Verb};
+use keelson_grpc::api::{self as wire, CallResponse, Verb};
 use parking_lot::Mutex;
 use serde::Deserialize;
 use serde::de::IgnoredAny;

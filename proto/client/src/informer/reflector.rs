@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use keelson_process::Backoff;
-use keelson_process::{Shutdown, supervised};
-use keelson_wire::api::{self as wire, watch_event::Type};
+use keelson_grpc::api::watch_event::Type;
+use keelson_grpc::api::{self as wire};
+use keelson_process::{Backoff, Shutdown, supervised};
 use rand::RngExt;
 use tokio::sync::watch;
 

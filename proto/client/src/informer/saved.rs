@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use keelson_files::Durable;
-use keelson_wire::api::{self as wire, watch_event::Type};
+use keelson_grpc::api::watch_event::Type;
+use keelson_grpc::api::{self as wire};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};

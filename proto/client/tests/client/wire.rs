@@ -14,10 +14,10 @@ use keelson_client::informer::{Event, Informer, InformerOptions};
 use keelson_client::{
     Client, ClientOptions, LeaderGuard, ListOptions, PartialObject, Resource, WatchOptions, reference,
 };
+use keelson_grpc::api::api_server::{Api, ApiServer};
+use keelson_grpc::api::watch_event::Type;
+use keelson_grpc::api::{CallRequest, CallResponse, WatchEvent, WatchRequest, WatchResponse};
 use keelson_process::Shutdown;
-use keelson_wire::api::api_server::{Api, ApiServer};
-use keelson_wire::api::watch_event::Type;
-use keelson_wire::api::{CallRequest, CallResponse, WatchEvent, WatchRequest, WatchResponse};
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;

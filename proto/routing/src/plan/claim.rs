@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use keelson_claims::{Rank, Since};
 use keelson_client::ObjectKey;
+use keelson_host_claims::{Rank, Since};
 
 use crate::gateway::Gateway;
 use crate::meta::{Kind, Origin};

@@ -3,8 +3,8 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use keelson_claims::reservations::{Reservations, is_host};
-use keelson_claims::{Rank, decide};
+use keelson_host_claims::reservations::{Reservations, is_host};
+use keelson_host_claims::{Rank, decide};
 
 use super::claim::{Claim, HTTP, Use};
 use super::owners::Ownership;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
-use keelson_claims::{Rank, decide};
+use keelson_host_claims::{Rank, decide};
 
 use super::references::{self, permit};
 use super::{Objects, Plan, exclusive};

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use keelson_claims::Since;
+use keelson_host_claims::Since;
 
 use super::claim::{Claim, Use, order};
 use super::ports::{Ports, Wanted};

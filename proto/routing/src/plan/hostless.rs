@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use keelson_claims::{Rank, queue};
+use keelson_host_claims::{Rank, queue};
 
 use super::Plan;
 use crate::SHARE_HOSTS;

@@ -27,8 +27,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Service;
-use keelson_claims::reservations::Reservations;
 use keelson_client::ObjectKey;
+use keelson_host_claims::reservations::Reservations;
 
 pub use self::forwards::{Forwarding, PortRouteReport, plan_forwards};
 use crate::addresses::Class;

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use keelson_claims::reservations::Reservations;
-use keelson_claims::{Rank, Since, Standing, decide};
+use keelson_host_claims::reservations::Reservations;
+use keelson_host_claims::{Rank, Since, Standing, decide};
 
 use super::claim::{Claim, Use};
 use super::{Owners, Plan};

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
-use keelson_claims::{Rank, Since, Standing, decide, queue};
 use keelson_client::ObjectKey;
+use keelson_host_claims::{Rank, Since, Standing, decide, queue};
 
 use super::{Owners, Plan};
 use crate::gateway::{Gateway, Listener, PortProtocol};

@@ -3,8 +3,8 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use keelson_claims::Since;
 use keelson_client::ObjectKey;
+use keelson_host_claims::Since;
 
 use super::claim::{Claim, Use};
 use super::references::{self, permit};

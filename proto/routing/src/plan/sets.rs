@@ -6,7 +6,7 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use keelson_claims::Since;
+use keelson_host_claims::Since;
 
 use super::{GatewayReport, Objects, Plan};
 use crate::gateway::{Gateway, Listener};

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use keelson_wire::raft as wire;
+use keelson_grpc::raft as wire;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use super::Consensus;
@@ -108,7 +108,7 @@ fn is_connect_error(status: &tonic::Status) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use keelson_wire::raft::raft_client::RaftClient;
+    use keelson_grpc::raft::raft_client::RaftClient;
 
     use super::*;
 

@@ -13,10 +13,10 @@ use std::time::Duration;
 
 use forward::{Delivery, Forwarded, Forwarder};
 use futures::FutureExt as _;
+use keelson_grpc::etcdserverpb::alarm_request::AlarmAction;
+use keelson_grpc::etcdserverpb::{AlarmRequest, AlarmType};
+use keelson_grpc::raft as wire;
 use keelson_process::supervised;
-use keelson_wire::etcdserverpb::alarm_request::AlarmAction;
-use keelson_wire::etcdserverpb::{AlarmRequest, AlarmType};
-use keelson_wire::raft as wire;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::errors::{ClientWriteError, ForwardToLeader, InitializeError, RaftError};
 use openraft::impls::ProgressResponder;

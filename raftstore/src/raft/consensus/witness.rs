@@ -9,7 +9,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use keelson_wire::WITNESS_SCHEME;
+use keelson_grpc::WITNESS_SCHEME;
 use openraft::Instant as _;
 
 use super::{Consensus, HANDOVER_TIMEOUT};

@@ -1,10 +1,10 @@
 //! Requests of which chance would find too few.
 
 use bytes::Bytes;
-use keelson_wire::etcdserverpb as etcd;
-use keelson_wire::etcdserverpb::alarm_request::AlarmAction;
-use keelson_wire::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
-use keelson_wire::etcdserverpb::request_op::Request;
+use keelson_grpc::etcdserverpb as etcd;
+use keelson_grpc::etcdserverpb::alarm_request::AlarmAction;
+use keelson_grpc::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
+use keelson_grpc::etcdserverpb::request_op::Request;
 
 use super::sides::{Pair, Step};
 use crate::harness::put;

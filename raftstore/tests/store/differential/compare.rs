@@ -4,8 +4,8 @@
 //! left, which depend on the moment; the hash of the data, of which each store has its own kind. Leases are listed by
 //! etcd in the order of their end, here by id: they are compared as sets.
 
-use keelson_wire::etcdserverpb as etcd;
-use keelson_wire::etcdserverpb::response_op::Response as Answered;
+use keelson_grpc::etcdserverpb as etcd;
+use keelson_grpc::etcdserverpb::response_op::Response as Answered;
 use tonic::{Response, Status};
 
 /// A response or an error, as text.

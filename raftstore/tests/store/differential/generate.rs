@@ -1,9 +1,9 @@
 //! Requests from a seed: over few keys, revisions and leases, so that they meet.
 
 use bytes::Bytes;
-use keelson_wire::etcdserverpb as etcd;
-use keelson_wire::etcdserverpb::compare::TargetUnion;
-use keelson_wire::etcdserverpb::request_op::Request;
+use keelson_grpc::etcdserverpb as etcd;
+use keelson_grpc::etcdserverpb::compare::TargetUnion;
+use keelson_grpc::etcdserverpb::request_op::Request;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 

@@ -2,12 +2,12 @@
 
 use std::process::{Child, Command, Stdio};
 
+use keelson_grpc::etcdserverpb as etcd;
+use keelson_grpc::etcdserverpb::cluster_client::ClusterClient;
+use keelson_grpc::etcdserverpb::kv_client::KvClient;
+use keelson_grpc::etcdserverpb::lease_client::LeaseClient;
+use keelson_grpc::etcdserverpb::maintenance_client::MaintenanceClient;
 use keelson_wait::eventually;
-use keelson_wire::etcdserverpb as etcd;
-use keelson_wire::etcdserverpb::cluster_client::ClusterClient;
-use keelson_wire::etcdserverpb::kv_client::KvClient;
-use keelson_wire::etcdserverpb::lease_client::LeaseClient;
-use keelson_wire::etcdserverpb::maintenance_client::MaintenanceClient;
 use tonic::Status;
 use tonic::transport::Channel;
 

@@ -5,8 +5,8 @@
 //! ones are such as neither has a reason to refuse.
 
 use bytes::Bytes;
-use keelson_wire::etcdserverpb as etcd;
-use keelson_wire::etcdserverpb::request_op::Request;
+use keelson_grpc::etcdserverpb as etcd;
+use keelson_grpc::etcdserverpb::request_op::Request;
 use raftstore::mvcc::KeyRange;
 
 struct Change<'t> {

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use keelson_wire::etcdserverpb as etcd;
-use keelson_wire::etcdserverpb::watch_client::WatchClient;
-use keelson_wire::etcdserverpb::watch_request::RequestUnion;
+use keelson_grpc::etcdserverpb as etcd;
+use keelson_grpc::etcdserverpb::watch_client::WatchClient;
+use keelson_grpc::etcdserverpb::watch_request::RequestUnion;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use keelson_tests::harness::{MACHINE, Result, on_a_machine_of_its_own, on_the_machine_beside};
+use keelson_harness::{MACHINE, Result, on_a_machine_of_its_own, on_the_machine_beside};
 
 use super::pods::{PORT, Pair};
 use crate::inside::inside;

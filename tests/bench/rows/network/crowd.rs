@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use keelson_tests::harness::Result;
+use keelson_harness::Result;
 use serde_json::{Value, json};
 
 use super::NAMESPACE;

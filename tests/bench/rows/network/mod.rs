@@ -11,8 +11,8 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 use http::Method;
-use keelson_tests::harness::{Cluster, Network, Result, Shape};
-use keelson_tests::scenarios::test_flags;
+use keelson_e2e::scenarios::test_flags;
+use keelson_harness::{Cluster, Network, Result, Shape};
 
 use super::World;
 use super::api::namespace;

@@ -8,7 +8,7 @@ use std::net::UdpSocket;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use keelson_tests::harness::{Background, Cluster, Result, eventually_within, program, run};
+use keelson_harness::{Background, Cluster, Result, eventually_within, program, run};
 
 use super::{MANY, NAMESPACE, crowd};
 use crate::inside::inside;

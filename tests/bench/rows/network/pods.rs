@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use http::Method;
-use keelson_tests::harness::{REGISTRY_PASSWORD, REGISTRY_USER, Result};
+use keelson_harness::{REGISTRY_PASSWORD, REGISTRY_USER, Result};
 use serde_json::{Value, json};
 
 use super::NAMESPACE;
@@ -70,7 +70,7 @@ pub async fn start(
         loop {
             let pod = watch.next().await?["object"].take();
             if pod["metadata"]["name"] == name && pod["status"]["phase"] == "Running" {
-                return Ok::<_, keelson_tests::harness::Failure>(pod);
+                return Ok::<_, keelson_harness::Failure>(pod);
             }
         }
     };

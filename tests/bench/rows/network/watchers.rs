@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use http::Method;
-use keelson_tests::harness::{Cluster, Result};
+use keelson_harness::{Cluster, Result};
 use serde_json::json;
 
 use super::{NAMESPACE, crowd};

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use http::Method;
-use keelson_tests::harness::Result;
+use keelson_harness::Result;
 use serde_json::{Value, json};
 
 use super::nodes::{self, Nodes};

@@ -7,7 +7,9 @@ mod workloads;
 
 use std::time::{Duration, Instant};
 
-use keelson_tests::harness::{Cluster, Result};
+pub use explain::explain;
+use keelson_harness::{Cluster, Result};
+use nodes::Nodes;
 
 use super::CONTROL_PLANE;
 use super::api::namespace;
@@ -15,8 +17,6 @@ use crate::connection::Server;
 use crate::crowd;
 use crate::memory::{cpu_time, megabytes};
 use crate::table::Table;
-pub use explain::explain;
-use nodes::Nodes;
 
 const PODS_OF_A_NODE: usize = 30;
 /// Long enough for each node to be heard once.

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use keelson_tests::harness::{Failure, Result};
+use keelson_harness::{Failure, Result};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 

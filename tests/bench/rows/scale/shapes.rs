@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use keelson_tests::harness::{Cluster, Result, run};
+use keelson_harness::{Cluster, Result, run};
 use serde_json::{Value, json};
 
 use super::super::api::namespace;

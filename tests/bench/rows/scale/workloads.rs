@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use keelson_tests::harness::Result;
+use keelson_harness::Result;
 use serde_json::{Value, json};
 
 use super::super::api::namespace;

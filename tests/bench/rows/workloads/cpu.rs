@@ -6,7 +6,7 @@
 use std::fmt;
 use std::path::PathBuf;
 
-use keelson_tests::harness::Result;
+use keelson_harness::Result;
 use serde::{Deserialize, Serialize};
 
 /// The unit of times in /proc.

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use keelson_tests::harness::Result;
+use keelson_harness::Result;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 

@@ -5,7 +5,7 @@
 use std::fs::read_to_string;
 use std::path::Path;
 
-use keelson_tests::harness::Result;
+use keelson_harness::Result;
 
 use super::cpu::{PARTS, other_processes};
 

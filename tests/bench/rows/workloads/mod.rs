@@ -14,12 +14,12 @@ use std::io::{BufRead as _, BufReader};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use keelson_tests::harness::{Cluster, MINDS_NO_FULL_DISK, Network, Result, Shape, allow_crun, peer};
+use figures::Figure;
+use keelson_harness::{Cluster, MINDS_NO_FULL_DISK, Network, Result, Shape, allow_crun, peer};
+use steps::IMAGE;
 
 use crate::connection::Server;
 use crate::table::Table;
-use figures::Figure;
-use steps::IMAGE;
 
 /// A rollout has a quarter more pods than replicas, and those that are still ending.
 const MAX_PODS: usize = 250;
@@ -43,7 +43,7 @@ pub fn measure(pods: usize, seconds: u64, table: &mut Table) -> Result<()> {
 }
 
 fn in_a_sandbox(side: &str, pods: usize, seconds: u64) -> Result<Vec<(String, Figure)>> {
-    let mut command = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/sandbox"));
+    let mut command = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../sandbox"));
     command.arg(std::env::current_exe()?).args([
         "--side",
         side,

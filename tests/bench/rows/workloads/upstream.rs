@@ -5,7 +5,7 @@
 
 use std::path::{Path, PathBuf};
 
-use keelson_tests::harness::{Background, Image, Result, busybox, eventually, run};
+use keelson_harness::{Background, Image, Result, busybox, eventually, run};
 use nix::mount::{MsFlags, mount};
 use serde_json::{Value, json};
 

@@ -3,8 +3,8 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use keelson_wire::etcdserverpb as etcd;
-use keelson_wire::etcdserverpb::kv_client::KvClient;
+use keelson_grpc::etcdserverpb as etcd;
+use keelson_grpc::etcdserverpb::kv_client::KvClient;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 

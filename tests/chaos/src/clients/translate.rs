@@ -1,10 +1,9 @@
 //! Between the history's words and etcd's messages.
 
-use keelson_wire::etcdserverpb as etcd;
-use keelson_wire::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
-use keelson_wire::etcdserverpb::request_op::Request as Asked;
-use keelson_wire::etcdserverpb::response_op::Response as Answered;
-use keelson_wire::mvccpb;
+use keelson_grpc::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
+use keelson_grpc::etcdserverpb::request_op::Request as Asked;
+use keelson_grpc::etcdserverpb::response_op::Response as Answered;
+use keelson_grpc::{etcdserverpb as etcd, mvccpb};
 
 use crate::history::{Change, Event, Guard, Record, Reply, Request, Revision, Sighting, Span};
 

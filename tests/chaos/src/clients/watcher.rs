@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
-use keelson_wire::etcdserverpb as etcd;
-use keelson_wire::etcdserverpb::watch_client::WatchClient;
-use keelson_wire::etcdserverpb::watch_request::RequestUnion;
+use keelson_grpc::etcdserverpb as etcd;
+use keelson_grpc::etcdserverpb::watch_client::WatchClient;
+use keelson_grpc::etcdserverpb::watch_request::RequestUnion;
 use rand::RngExt as _;
 use rand::rngs::StdRng;
 use tokio::sync::{mpsc, watch};

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use keelson_wire::etcdserverpb as etcd;
-use keelson_wire::etcdserverpb::alarm_request::AlarmAction;
-use keelson_wire::etcdserverpb::cluster_client::ClusterClient;
-use keelson_wire::etcdserverpb::kv_client::KvClient;
-use keelson_wire::etcdserverpb::maintenance_client::MaintenanceClient;
+use keelson_grpc::etcdserverpb as etcd;
+use keelson_grpc::etcdserverpb::alarm_request::AlarmAction;
+use keelson_grpc::etcdserverpb::cluster_client::ClusterClient;
+use keelson_grpc::etcdserverpb::kv_client::KvClient;
+use keelson_grpc::etcdserverpb::maintenance_client::MaintenanceClient;
 use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
 

@@ -1,6 +1,6 @@
 //! What must hold at every tick, and at the end.
 
-use keelson_volume::standby::Freshness;
+use keelson_volumes::standby::Freshness;
 
 use crate::world::{Bug, DATABASE, NAMES, NODES, Pod, World};
 

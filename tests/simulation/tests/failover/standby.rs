@@ -4,11 +4,11 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use keelson_fencing::takeover::Stage;
-use keelson_volume::failover::{Health, Situation, Step, next_step};
-use keelson_volume::moves::Arrival;
-use keelson_volume::replica::{self, Holding, Offer, Proof};
-use keelson_volume::standby::{Report, SetAside};
-use keelson_volume::{Volume, primary};
+use keelson_volumes::failover::{Health, Situation, Step, next_step};
+use keelson_volumes::moves::Arrival;
+use keelson_volumes::replica::{self, Holding, Offer, Proof};
+use keelson_volumes::standby::{Report, SetAside};
+use keelson_volumes::{Volume, primary};
 
 use crate::world::{Bug, Condition, DATABASE, MAX_LOSS, NAMES, Objects, Pod, Session, World, machine_named};
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use keelson_fencing::voter::{Ledger, Position};
-use keelson_wire::promises::{Membership, Promise, Statement};
+use keelson_grpc::promises::{Membership, Promise, Statement};
 
 use crate::world::{Condition, Entry, MACHINES, NAMES, NODES, World, membership};
 

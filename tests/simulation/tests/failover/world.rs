@@ -9,10 +9,10 @@ use keelson_fencing::binding::Binding;
 use keelson_fencing::holder::{Holder, Lease};
 use keelson_fencing::takeover::Stage;
 use keelson_fencing::voter::Ledger;
-use keelson_volume::Volume;
-use keelson_volume::replica::{Grant, Holding};
-use keelson_volume::standby::{Pair, SetAside};
-use keelson_wire::promises::{Membership, Statement, Voter, VoterSet};
+use keelson_grpc::promises::{Membership, Statement, Voter, VoterSet};
+use keelson_volumes::Volume;
+use keelson_volumes::replica::{Grant, Holding};
+use keelson_volumes::standby::{Pair, SetAside};
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 

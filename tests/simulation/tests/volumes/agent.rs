@@ -1,11 +1,11 @@
 //! The agents, as thin shells around the real planners. Each call makes one durable write at most, and returns true if that is a step
 //! of an activity.
 
-use keelson_volume::image::{Fault, Outcome};
-use keelson_volume::moves::{Report, Stage};
-use keelson_volume::primary::{self, Duty};
-use keelson_volume::replica::{self, Offer, Proof, Record, Rejection, Version};
-use keelson_volume::{Activity, next_generation};
+use keelson_volumes::image::{Fault, Outcome};
+use keelson_volumes::moves::{Report, Stage};
+use keelson_volumes::primary::{self, Duty};
+use keelson_volumes::replica::{self, Offer, Proof, Record, Rejection, Version};
+use keelson_volumes::{Activity, next_generation};
 
 use crate::world::{Bug, Image, NAMES, World, index};
 

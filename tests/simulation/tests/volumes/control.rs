@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use keelson_volume::failover::{self, Health, Situation, Step};
-use keelson_volume::moves::{self, Arrival, Move};
-use keelson_volume::standby::{Pair, SetAside};
-use keelson_volume::{Activity, Phase, Volume, mover};
+use keelson_volumes::failover::{self, Health, Situation, Step};
+use keelson_volumes::moves::{self, Arrival, Move};
+use keelson_volumes::standby::{Pair, SetAside};
+use keelson_volumes::{Activity, Phase, Volume, mover};
 
 use crate::world::{Bug, Image, NAMES, Pod, World, index};
 

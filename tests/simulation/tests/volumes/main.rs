@@ -4,10 +4,9 @@ mod agent;
 mod control;
 mod world;
 
-use keelson_volume::Volume;
-use keelson_volume::image::{Action, Operation};
-use keelson_volume::standby::Freshness;
-
+use keelson_volumes::Volume;
+use keelson_volumes::image::{Action, Operation};
+use keelson_volumes::standby::Freshness;
 use world::{Bug, Data, Disk, Image, NAMES, World};
 
 const ACTORS: [fn(&mut World) -> bool; 13] = [

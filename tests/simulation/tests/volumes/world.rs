@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use keelson_volume::Volume;
-use keelson_volume::failover::Health;
-use keelson_volume::replica::{Grant, Holding, Proof, Record, Version};
-use keelson_volume::standby::SetAside;
+use keelson_volumes::Volume;
+use keelson_volumes::failover::Health;
+use keelson_volumes::replica::{Grant, Holding, Proof, Record, Version};
+use keelson_volumes::standby::SetAside;
 
 pub const NAMES: [&str; 3] = ["a", "b", "c"];
 /// A machine that is off counts as fenced after so many rounds.

@@ -8,7 +8,7 @@ use apiserver_validation::storage::{class, is_default_class};
 use keelson_objects::meta;
 use keelson_objects::selector::label::Selector;
 use keelson_objects::status::StatusError;
-use keelson_objects::storage::{ALIASES, BIND_COMPLETED, aliases, directories, sized};
+use keelson_volumes::storage::{ALIASES, BIND_COMPLETED, aliases, directories, sized};
 use serde_json::{Value, json};
 
 use super::World;

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use apiserver_core::observed::{Access, Noted};
-use apiserver_core::user::User;
+use apiserver_cluster::observed::{Access, Noted};
+use apiserver_registry::user::User;
+use keelson_grpc::observation::Seen;
 use keelson_process::terminal::quoted;
-use keelson_wire::observation::Seen;
 use serde_json::{Value, json};
 
 use crate::why::prelude::*;

@@ -1,8 +1,8 @@
 //! Admission webhooks that have no server, were slow, failed, or denied a request.
 
-use apiserver_core::observed::{Call, Noted, Outcome};
+use apiserver_cluster::observed::{Call, Noted, Outcome};
+use keelson_grpc::observation::Seen;
 use keelson_process::recent::RETENTION;
-use keelson_wire::observation::Seen;
 
 use crate::why::prelude::*;
 

@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use keelson_wire::observation::connection::Outcome;
+use keelson_grpc::observation::connection::Outcome;
 
 use super::words::{Age, Flow, List, Times, location};
 use crate::objects::{Ref, counted};

@@ -1,8 +1,8 @@
 //! The causes in machines and in the store.
 
-use keelson_objects::storage::damage::{CONDITIONS, IMAGES_DAMAGED, RECOVER_POD, RECOVER_VOLUME};
 use keelson_process::terminal::quoted;
 use keelson_questions::findings::Shortage;
+use keelson_volumes::storage::damage::{CONDITIONS, IMAGES_DAMAGED, RECOVER_POD, RECOVER_VOLUME};
 
 use super::storage::REPAIR_DISK;
 use super::words::{Age, List, TELL_ADMINISTRATOR, after, size};

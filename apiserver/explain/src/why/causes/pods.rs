@@ -1,7 +1,7 @@
 //! The causes in the life of a pod.
 
-use keelson_objects::storage::damage::RECOVER_POD;
 use keelson_process::terminal::quoted;
+use keelson_volumes::storage::damage::RECOVER_POD;
 
 use super::words::{Age, ContainerName, List, RAISE_MEMORY, after, size};
 use crate::objects::Ref;

@@ -1,10 +1,10 @@
 //! The causes in volumes and their claims.
 
-use keelson_backup_state::Report;
-use keelson_objects::storage::damage::RECOVER_VOLUME;
 use keelson_process::terminal::quoted;
-use keelson_volume::Summary;
-use keelson_volume::standby::REQUEST;
+use keelson_volumes::Summary;
+use keelson_volumes::backups::Report;
+use keelson_volumes::standby::REQUEST;
+use keelson_volumes::storage::damage::RECOVER_VOLUME;
 
 use super::words::{Age, List, size};
 use crate::objects::Ref;

@@ -2,7 +2,7 @@
 
 use std::fmt::{self, Display};
 
-use keelson_wire::observation::Seen;
+use keelson_grpc::observation::Seen;
 
 use crate::model::{Meta, Texts, given_labels};
 use crate::objects::{duration, listed};

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
-use apiserver_core::caller::Parameters;
-use apiserver_core::request_info::RequestInfo;
+use apiserver_auth::request_info::RequestInfo;
+use apiserver_cluster::caller::Parameters;
 use keelson_objects::network_policy::{Direction, Namespaces, Peer};
 use keelson_objects::status::{GroupResource, StatusError};
 

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::net::IpAddr;
 
-use keelson_wire::observation::Lookup;
+use keelson_grpc::observation::Lookup;
 
 use super::name_servers::{self, Rule};
 use crate::why::prelude::*;

@@ -12,10 +12,9 @@ pub mod traffic;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use keelson_claims::service::CONFLICT;
-use keelson_objects::selector::label::Labels as _;
-use keelson_objects::selector::label::Selector;
-use keelson_wire::observation::connection::Outcome;
+use keelson_grpc::observation::connection::Outcome;
+use keelson_host_claims::service::CONFLICT;
+use keelson_objects::selector::label::{Labels as _, Selector};
 
 use crate::view::parties::Identity;
 use crate::why::prelude::*;

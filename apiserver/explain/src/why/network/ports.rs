@@ -5,7 +5,7 @@
 use std::collections::{BTreeSet, HashSet};
 use std::net::IpAddr;
 
-use keelson_wire::node::listeners_response::Listener;
+use keelson_grpc::node::listeners_response::Listener;
 
 use crate::why::prelude::*;
 

@@ -2,11 +2,10 @@
 //!
 //! An observation is some minutes old. So each is compared with the cluster as it is now, and one whose cause is gone is not reported.
 
+use keelson_grpc::observation::connection::Outcome;
 use keelson_objects::network_policy::Direction;
-use keelson_wire::observation::connection::Outcome;
 
-use super::connection;
-use super::ports;
+use super::{connection, ports};
 use crate::policies::{Fate, fate};
 use crate::view::nodes::Traffic;
 use crate::view::parties::{Identity, Party};

@@ -1,7 +1,7 @@
 //! What a pod's node finds in its running containers.
 
-use keelson_wire::observation::strain::Kind;
-use keelson_wire::observation::{Strain, examine_response};
+use keelson_grpc::observation::strain::Kind;
+use keelson_grpc::observation::{Strain, examine_response};
 
 use crate::why::nodes;
 use crate::why::prelude::*;

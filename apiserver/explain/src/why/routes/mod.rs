@@ -4,8 +4,8 @@ mod responses;
 
 use std::collections::BTreeSet;
 
-use keelson_claims::INGRESS_ERROR;
-use keelson_claims::reservations::{CONFIG_MAP, Reservations};
+use keelson_host_claims::INGRESS_ERROR;
+use keelson_host_claims::reservations::{CONFIG_MAP, Reservations};
 use x509_parser::extensions::GeneralName;
 use x509_parser::pem::parse_x509_pem;
 

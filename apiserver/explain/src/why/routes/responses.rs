@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use keelson_wire::observation::Response;
-use keelson_wire::observation::response::Reason;
+use keelson_grpc::observation::Response;
+use keelson_grpc::observation::response::Reason;
 
 use crate::why::prelude::*;
 

@@ -2,9 +2,9 @@
 
 use std::future::ready;
 
-use apiserver_core::connection::{HttpRequest, Payload};
-use apiserver_core::response;
-use apiserver_core::response::{Build, Response};
+use apiserver_cluster::connection::{HttpRequest, Payload};
+use apiserver_cluster::response;
+use apiserver_cluster::response::{Build, Response};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::StreamExt;

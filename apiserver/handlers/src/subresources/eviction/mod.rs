@@ -8,18 +8,18 @@ mod volumes;
 
 use std::sync::Arc;
 
-use apiserver_core::cluster::Cluster;
-use apiserver_core::handler::Exchange;
-use apiserver_core::registry::Verb;
-use apiserver_core::request::{Body, Reply, Request};
-use apiserver_core::user::User;
+use apiserver_cluster::Cluster;
+use apiserver_cluster::handler::Exchange;
+use apiserver_cluster::request::{Body, Reply, Request};
+use apiserver_registry::Verb;
+use apiserver_registry::user::User;
 use apiserver_validation::conditions;
 use apiserver_validation::conditions::is_ready;
 use apiserver_validation::fields::{Fields, FieldsMut};
 use async_trait::async_trait;
 use keelson_objects::status::{GroupResource, Reason, StatusError};
 use keelson_objects::{meta, time};
-use keelson_volume::moves::ON_DRAIN;
+use keelson_volumes::moves::ON_DRAIN;
 use serde_json::{Value, json};
 use surge::Surge;
 

@@ -1,6 +1,6 @@
 //! Whether an eviction has to wait for the pod's replacement. [`keelson_objects::surge`] describes the protocol.
 
-use apiserver_core::cluster::Cluster;
+use apiserver_cluster::Cluster;
 use apiserver_validation::conditions;
 use apiserver_validation::conditions::{condition, is_ready};
 use apiserver_validation::fields::{Fields, FieldsMut};
@@ -8,7 +8,7 @@ use jiff::Timestamp;
 use keelson_objects::status::StatusError;
 use keelson_objects::surge::{ANNOTATION, CONDITION, LIFETIME, remaining};
 use keelson_objects::{meta, time};
-use keelson_volume::Volume;
+use keelson_volumes::Volume;
 use serde_json::{Value, json};
 
 #[derive(Debug, PartialEq)]

@@ -1,12 +1,12 @@
 //! Holds an eviction back until the pod's local volumes have been copied to another node, where an annotation asks for that.
 
-use apiserver_core::cluster::Cluster;
-use apiserver_core::request::Request;
+use apiserver_cluster::Cluster;
+use apiserver_cluster::request::Request;
 use apiserver_validation::fields::Fields;
 use keelson_objects::status::StatusError;
 use keelson_objects::{meta, time};
-use keelson_volume::Volume;
-use keelson_volume::moves::{self, FOR_DRAIN, REQUEST};
+use keelson_volumes::Volume;
+use keelson_volumes::moves::{self, FOR_DRAIN, REQUEST};
 use serde_json::Value;
 
 const VOLUMES: &str = "persistentvolumes";

@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::ObjectReference;
-use keelson_claims::reservations::is_host;
 use keelson_client::ObjectKey;
+use keelson_host_claims::reservations::is_host;
 use keelson_routing::meta::{Kind, Origin};
 use keelson_routing::plan::Plan;
 use keelson_routing::published::NAMESPACE;

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::ByteString;
-use keelson_claims::record::stamp;
-use keelson_claims::reservations::Reservations;
 use keelson_client::ObjectKey;
+use keelson_host_claims::record::stamp;
+use keelson_host_claims::reservations::Reservations;
 use keelson_routing::plan::{Objects, Owners, Plan};
 use keelson_routing::{ACME, CONTROLLER, SHARE_HOSTS};
 use serde::de::DeserializeOwned;

@@ -1,14 +1,14 @@
 //! What a restore makes sure of before it changes anything: that the source can be read, and that the copy has room and quota.
 
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, ResourceQuota};
-use keelson_cli::output::size;
-use keelson_cli::{Error, Result};
 use keelson_client::storage::class_of_claim;
 use keelson_client::{Client, ListOptions};
-use keelson_copier::Size;
 use keelson_formats::quantity::Quantity;
-use keelson_supervisor::cluster::Layout;
-use keelson_supervisor::requests::retried;
+use keelson_machine::cluster::Layout;
+use keelson_machine::requests::retried;
+use keelson_terminal::output::size;
+use keelson_terminal::{Error, Result};
+use keelson_volumes::copier::Size;
 use reqwest::Method;
 use serde_json::{Value, json};
 

@@ -1,11 +1,11 @@
 //! Restores one claim, always into a new volume.
 
 use k8s_openapi::api::core::v1::{Namespace, ObjectReference, PersistentVolume, PersistentVolumeClaim, Pod};
-use keelson_cli::{Error, Result, retry, say};
 use keelson_client::storage::{claim_of, volume_name};
 use keelson_client::{DeleteOptions, ListOptions};
+use keelson_machine::cluster::Layout;
 use keelson_objects::meta;
-use keelson_supervisor::cluster::Layout;
+use keelson_terminal::{Error, Result, retry, say};
 
 use super::reservation::Reservation;
 use super::target::{API_TIMEOUT, POLL, Target, request};

@@ -5,10 +5,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Node;
-use keelson_cli::{Error, Result, say};
-use keelson_copier::{Fill, Job, RestoreOptions, Restored, Size, TOP, UNFINISHED};
-use keelson_supervisor::api;
-use keelson_supervisor::cluster::{Cluster, Layout};
+use keelson_machine::api;
+use keelson_machine::cluster::{Cluster, Layout};
+use keelson_terminal::{Error, Result, say};
+use keelson_volumes::copier::{Fill, Job, RestoreOptions, Restored, Size, TOP, UNFINISHED};
 
 use super::checks;
 use super::options::Options;

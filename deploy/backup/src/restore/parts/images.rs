@@ -5,11 +5,11 @@
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
-use keelson_cli::{Error, Result};
 use keelson_client::local_volumes::{capacity_bytes, image_mode, shape};
-use keelson_copier::Size;
-use keelson_objects::storage::directories;
-use keelson_objects::storage::sized::{self, Mode};
+use keelson_terminal::{Error, Result};
+use keelson_volumes::copier::Size;
+use keelson_volumes::storage::sized::Mode;
+use keelson_volumes::storage::{directories, sized};
 
 /// Fails if the data of `backed_up` is of no use to the claim.
 pub fn require_same_mode(backed_up: &PersistentVolume, claim: &PersistentVolumeClaim) -> Result<()> {
@@ -51,7 +51,7 @@ pub fn grow_to_hold(volume: &mut PersistentVolume, backed_up: &PersistentVolume,
 
 #[cfg(test)]
 mod tests {
-    use keelson_objects::storage::PROVISIONED_BY;
+    use keelson_volumes::storage::PROVISIONED_BY;
     use serde_json::{from_value, json};
 
     use super::*;

@@ -15,16 +15,15 @@ mod pushed;
 mod reservation;
 mod target;
 
-use keelson_cli::{Error, Result};
-use keelson_supervisor::cluster::Layout;
+use keelson_machine::cluster::Layout;
+use keelson_terminal::{Error, Result};
+pub use options::Options;
+use target::Target;
 
 use crate::objects::Objects;
 use crate::schedule::Lock;
 use crate::source::Source;
 use crate::volumes::{Contents, Record};
-use target::Target;
-
-pub use options::Options;
 
 /// `succeeds_server` says that this machine has taken the place of the backup's server, under another name.
 pub async fn restore(layout: &Layout, source: &Source, options: &Options, succeeds_server: bool) -> Result<()> {

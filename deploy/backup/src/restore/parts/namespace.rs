@@ -3,11 +3,11 @@
 use k8s_openapi::api::core::v1::{Namespace, PersistentVolumeClaim};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use keelson_cli::history::fill_namespace;
-use keelson_cli::{Error, Result, output, remote, say};
 use keelson_client::{Patch, annotation};
+use keelson_machine::cluster::Layout;
 use keelson_objects::meta;
-use keelson_objects::storage::backups::RESTORING;
-use keelson_supervisor::cluster::Layout;
+use keelson_terminal::{Error, Result, output, say};
+use keelson_volumes::storage::backups::RESTORING;
 use serde_json::json;
 
 use super::reservation::Reservation;
@@ -62,8 +62,10 @@ pub async fn restore(target: &Target<'_>, backup: &Layout, contents: &Contents, 
         volume.create(target).await?;
         volume.fill(target).await?;
     }
-    let as_admin =
-        remote::Options { kubeconfig: Some(target.layout.kubeconfig("admin")), ..remote::Options::default() };
+    let as_admin = keelson_remote::Options {
+        kubeconfig: Some(target.layout.kubeconfig("admin")),
+        ..keelson_remote::Options::default()
+    };
     // One object that is refused does not keep the others from their data.
     let filled = fill_namespace(&as_admin, original, name, objects).await;
     let claims = target.client.namespaced::<PersistentVolumeClaim>(name);

@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 
 use clap::{ArgGroup, Args};
-use keelson_cli::{Error, Result};
-use keelson_copier::{Copied, RestoreOptions};
-use keelson_volume::lineage::Lineage;
+use keelson_terminal::{Error, Result};
+use keelson_volumes::copier::{Copied, RestoreOptions};
+use keelson_volumes::lineage::Lineage;
 
 use crate::volumes::Record;
 

@@ -2,17 +2,19 @@
 
 use k8s_openapi::api::core::v1::{Node, ObjectReference, PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use keelson_cli::{Error, Result};
 use keelson_client::Patch;
 pub use keelson_client::local_volumes::node_of;
 use keelson_client::local_volumes::{affinity_on, can_share, image_mode, is_shared, path_on};
 use keelson_client::storage::claim_behind;
-use keelson_objects::storage::backups::{LAST_BACKUP, LINEAGE, READ_BACK, RESTORING};
-use keelson_objects::storage::directories::{self, CREATE, NODE};
-use keelson_objects::storage::kept::UNDELETED_FROM;
-use keelson_objects::storage::sized::{OPERATION_FAILURE, ROLL_BACK_TO, SOURCE_NODE};
-use keelson_objects::storage::{BIND_COMPLETED, BOUND_BY_CONTROLLER, PROVISIONED_BY, PROVISIONER, SELECTED_NODE};
-use keelson_volume::{image, moves, outdated, sharing, standby};
+use keelson_terminal::{Error, Result};
+use keelson_volumes::storage::backups::{LAST_BACKUP, LINEAGE, READ_BACK, RESTORING};
+use keelson_volumes::storage::directories::{CREATE, NODE};
+use keelson_volumes::storage::kept::UNDELETED_FROM;
+use keelson_volumes::storage::sized::{OPERATION_FAILURE, ROLL_BACK_TO, SOURCE_NODE};
+use keelson_volumes::storage::{
+    BIND_COMPLETED, BOUND_BY_CONTROLLER, PROVISIONED_BY, PROVISIONER, SELECTED_NODE, directories,
+};
+use keelson_volumes::{image, moves, outdated, sharing, standby};
 use serde_json::json;
 
 use crate::volumes::Record;

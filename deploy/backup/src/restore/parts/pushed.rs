@@ -1,7 +1,7 @@
 //! Pushes a backup's images again. Only the blobs that the nodes lack are sent.
 
 use keelson_cli::images::Api;
-use keelson_cli::{Error, Result, say};
+use keelson_terminal::{Error, Result, say};
 
 use super::target::Target;
 use crate::volumes::{Contents, pushed};

@@ -1,9 +1,9 @@
 //! Plans the new volumes of a claim or a namespace. All are checked before the first one is created.
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
-use keelson_cli::Result;
 use keelson_client::local_volumes::shape;
-use keelson_copier::{Fill, Size};
+use keelson_terminal::Result;
+use keelson_volumes::copier::{Fill, Size};
 
 use super::target::{Target, request};
 use super::{checks, images, plan};

@@ -6,17 +6,17 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::StorageClass;
-use keelson_cli::{Error, Result, in_time, retry, say};
 use keelson_client::local_volumes::{is_shared, shape, state_of};
 use keelson_client::storage::{claim_of, class_of_claim, volume_name};
 use keelson_client::{Client, ListOptions, Patch, annotation, reference};
-use keelson_copier::{Job, RestoreOptions, Restored, Size};
-use keelson_objects::storage::backups::RESTORING;
-use keelson_objects::storage::kept::{self, OWNER};
-use keelson_supervisor::api;
-use keelson_supervisor::cluster::{Cluster, Layout};
-use keelson_supervisor::volume_room;
-use keelson_volume::moves;
+use keelson_machine::cluster::{Cluster, Layout};
+use keelson_machine::{api, volume_room};
+use keelson_terminal::{Error, Result, in_time, retry, say};
+use keelson_volumes::copier::{Job, RestoreOptions, Restored, Size};
+use keelson_volumes::moves;
+use keelson_volumes::storage::backups::RESTORING;
+use keelson_volumes::storage::kept;
+use keelson_volumes::storage::kept::OWNER;
 use serde_json::{Value, json};
 
 use super::options::Options;
@@ -175,7 +175,7 @@ impl<'a> Target<'a> {
         let mut annotations = json!({RESTORING: is_restoring.then_some(self.backup)});
         // A person who restores a backup has chosen its data, however old it is.
         if is_restoring {
-            annotations[keelson_volume::outdated::REMEMBERED] = Value::Null;
+            annotations[keelson_volumes::outdated::REMEMBERED] = Value::Null;
         }
         self.patch_volume(volume, json!({"metadata": {"annotations": annotations}})).await
     }

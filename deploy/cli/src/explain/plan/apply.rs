@@ -2,12 +2,12 @@
 
 use clap::{ArgGroup, Args};
 use keelson_objects::meta;
+use keelson_remote::Remote;
+use keelson_terminal::{Error, Result};
 use serde_json::{Value, json};
 
 use super::files::{Files, check_namespaces};
 use super::report::{self, Report};
-use crate::error::{Error, Result};
-use crate::remote::Remote;
 
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 /// The API's limit for all annotations of an object together.

@@ -2,12 +2,12 @@
 
 use clap::{ArgGroup, Args};
 use keelson_objects::meta;
+use keelson_remote::{Remote, Resource, Target, resources_named, split_object, with_query};
+use keelson_terminal::{Error, Result};
 use serde_json::{Value, json};
 
 use super::files::{Files, check_namespaces, resource_of};
 use super::report::{self, Report};
-use crate::error::{Error, Result};
-use crate::remote::{Remote, Resource, Target, resources_named, split_object, with_query};
 
 #[derive(Args)]
 #[command(group(ArgGroup::new("source").args(["objects", "files", "kustomize"]).required(true)))]

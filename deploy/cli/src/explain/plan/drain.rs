@@ -2,11 +2,11 @@
 
 use clap::Args;
 use keelson_objects::meta;
+use keelson_remote::{Remote, with_query};
+use keelson_terminal::Result;
 use serde_json::{Value, json};
 
 use super::report::{self, Report};
-use crate::error::Result;
-use crate::remote::{Remote, with_query};
 
 #[derive(Args, Default)]
 pub struct Drain {

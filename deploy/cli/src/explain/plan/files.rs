@@ -7,11 +7,9 @@ use std::process::Command;
 use clap::Args;
 use keelson_objects::meta;
 use keelson_objects::selector::label;
+use keelson_remote::{Resource, manifests};
+use keelson_terminal::{Error, Result};
 use serde_json::Value;
-
-use crate::error::{Error, Result};
-use crate::manifests;
-use crate::remote::Resource;
 
 /// The API server takes no larger body.
 const MAX_INPUT_BYTES: u64 = 3 << 20;

@@ -8,10 +8,9 @@ mod files;
 mod report;
 
 use clap::{Args, Subcommand};
+use keelson_remote::Remote;
+use keelson_terminal::Result;
 use serde_json::json;
-
-use crate::error::Result;
-use crate::remote::{self, Remote};
 
 /// Say what a drain, the loss of a node, a deletion or an apply would lead to, and change nothing. Exits with an error if
 /// something would be stuck, or if a drain, a deletion or an apply would destroy data
@@ -40,7 +39,7 @@ pub struct Untimed<Options: Args> {
     _wait: Option<bool>,
 }
 
-pub async fn plan(options: &remote::Options, action: Action) -> Result<()> {
+pub async fn plan(options: &keelson_remote::Options, action: Action) -> Result<()> {
     let (remote, namespace_flag) = (Remote::connect(options).await?, options.namespace.as_deref());
     let is_avoidable = !matches!(action, Action::Lose { .. });
     let report = match action {

@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 
 use keelson_objects::meta;
+use keelson_remote::{Remote, keelson_path};
+use keelson_terminal::output::Format;
+use keelson_terminal::{Error, Result, output};
 use reqwest::Method;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use crate::error::{Error, Result};
 use crate::explain::{Ref, read};
-use crate::output::{self, Format};
-use crate::remote::{Remote, keelson_path};
 
 /// Lines under one heading. `-o json` has all.
 const MAX_LINES: usize = 40;

@@ -10,14 +10,13 @@ mod start;
 use std::time::Duration;
 
 use keelson_objects::meta;
+use keelson_remote::Remote;
+use keelson_terminal::{Error, Result, retry};
 use reqwest::Method;
 use serde_json::{Value, json};
+pub use start::start_namespace;
 
 use super::named::Named;
-use crate::error::{Error, Result, retry};
-use crate::remote::Remote;
-
-pub use start::start_namespace;
 
 /// The name of the ResourceQuota.
 const QUOTA: &str = "keelson-stopped-copy";

@@ -1,15 +1,14 @@
 //! Starts a namespace that was restored stopped. Each step can be repeated, so the same command finishes a start that was interrupted.
 
 use keelson_objects::meta;
-use keelson_objects::storage::backups::RESTORING;
+use keelson_remote::Remote;
+use keelson_terminal::{Error, Result, say};
+use keelson_volumes::storage::backups::RESTORING;
 use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
 use reqwest::{Method, StatusCode};
 use serde_json::{Value, json};
 
 use super::{STOPPED, SWITCHES, quota_path};
-use crate::error::{Error, Result};
-use crate::remote::{self, Remote};
-use crate::say;
 
 /// The annotation by which a start makes a controller try again. Its value is the time of the start.
 const STARTED: &str = "keelson.dev/started";
@@ -71,7 +70,7 @@ impl Starting<'_> {
             patch.as_ref().map(|_| (CONTENT_TYPE, HeaderValue::from_static("application/merge-patch+json")));
         let body = patch.map(|patch| patch.to_string().into_bytes()).unwrap_or_default();
         let response = self.remote.send(method, path, HeaderMap::from_iter(content_type), body).await?;
-        match remote::with_status(path, response).await {
+        match keelson_remote::with_status(path, response).await {
             Ok(object) => Ok(Some(object)),
             Err((StatusCode::NOT_FOUND, _)) => Ok(None),
             Err((_, error)) => Err(error),
@@ -130,7 +129,7 @@ impl Starting<'_> {
                 Some(present) => Ok(present),
                 None => self.remote.call::<Value>(Method::POST, &pods, Some(&pod)).await,
             };
-            match crate::retry(super::QUOTA_POLL * 20, super::QUOTA_POLL, create).await {
+            match keelson_terminal::retry(super::QUOTA_POLL * 20, super::QUOTA_POLL, create).await {
                 Ok(_) => count += self.send(Method::DELETE, path, None).await.map(|_| 1)?,
                 Err(error) => failures.push(format!("pod/{name}: {error}")),
             }

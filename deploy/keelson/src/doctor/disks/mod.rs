@@ -5,13 +5,13 @@ mod probe;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use keelson_supervisor::cluster::Layout;
-use keelson_supervisor::plan::containerd;
-use keelson_supervisor::{files, machine};
+use keelson_machine::cluster::Layout;
+use keelson_machine::plan::containerd;
+use keelson_machine::{files, host};
 use nix::sys::statvfs::{Statvfs, statvfs};
+use probe::Need;
 
 use crate::check::{Outcome, Status, fail, pass, warn};
-use probe::Need;
 
 /// With what each needs beyond taking files. Not those that Keelson only reads.
 fn written(layout: &Layout, nodes: &[String]) -> Vec<(PathBuf, &'static [Need])> {
@@ -129,7 +129,7 @@ pub fn check(layout: &Layout, nodes: &[String], uses_overlayfs: bool) -> Vec<Out
 
 impl Disk {
     fn check(&self) -> Outcome {
-        let holder = machine::Table::read().ok().and_then(|table| table.holder(&self.probed).cloned());
+        let holder = host::Table::read().ok().and_then(|table| table.holder(&self.probed).cloned());
         let name = holder.map(|mount| format!(" ({} at {})", mount.file_system, mount.point.display()));
         let of =
             |directory: &Path| format!("the disk of {}{}", directory.display(), name.as_deref().unwrap_or_default());
@@ -166,8 +166,8 @@ impl Disk {
 
 #[cfg(test)]
 mod tests {
-    use keelson_supervisor::machine::mounts;
-    use keelson_supervisor::testing::in_a_namespace;
+    use keelson_machine::host::mounts;
+    use keelson_machine::testing::in_a_namespace;
 
     use super::*;
 

@@ -10,11 +10,11 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use keelson_cli::{Error, Result, retry};
-use keelson_supervisor::cluster::Layout;
-use keelson_supervisor::files;
-use keelson_supervisor::machine::{containers, mounts};
-use keelson_supervisor::pki::Certificate;
+use keelson_machine::cluster::Layout;
+use keelson_machine::files;
+use keelson_machine::host::{containers, mounts};
+use keelson_machine::pki::Certificate;
+use keelson_terminal::{Error, Result, retry};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde::{Deserialize, Serialize};
@@ -107,7 +107,7 @@ impl Old {
         let certificates = Certificate::all(&String::from_utf8_lossy(&pem));
         let name = certificates.iter().find_map(|certificate| certificate.name.strip_prefix("system:node:"));
         let name = name.ok_or_else(|| Error::new(format!("{} has no node's certificate", file.display())))?;
-        keelson_supervisor::cluster::node_name(name)
+        keelson_machine::cluster::node_name(name)
             .map_err(|why| Error::new(format!("no node can be called {name}: {why}")))
     }
 

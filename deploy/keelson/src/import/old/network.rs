@@ -2,8 +2,9 @@
 
 use std::path::Path;
 
-use keelson_cli::Result;
-use keelson_supervisor::machine::{self, network};
+use keelson_machine::host;
+use keelson_machine::host::network;
+use keelson_terminal::Result;
 
 use super::run;
 
@@ -17,9 +18,8 @@ pub async fn remove(k3s: Option<&Path>) -> Result<()> {
     network::remove_links(&LINKS).await?;
     let bundled = |name: &str| Some(k3s?.join("data/current/bin/aux").join(name)).filter(|path| path.exists());
     for tool in TOOLS {
-        let found = ["save", "restore"]
-            .map(|verb| format!("{tool}-{verb}"))
-            .map(|it| machine::find(&it).or_else(|| bundled(&it)));
+        let found =
+            ["save", "restore"].map(|verb| format!("{tool}-{verb}")).map(|it| host::find(&it).or_else(|| bundled(&it)));
         let [Some(save), Some(restore)] = found else { continue };
         // It fails if the kernel lacks this kind of tables, which then have no rules.
         let script = removal(&run(save, [""; 0], None).unwrap_or_default());
@@ -28,7 +28,7 @@ pub async fn remove(k3s: Option<&Path>) -> Result<()> {
         }
     }
     // kube-proxy has these tables only in its mode nftables.
-    for (nft, family) in machine::find("nft").iter().flat_map(|nft| [(nft, "ip"), (nft, "ip6")]) {
+    for (nft, family) in host::find("nft").iter().flat_map(|nft| [(nft, "ip"), (nft, "ip6")]) {
         run(nft, [format!("add table {family} kube-proxy; delete table {family} kube-proxy")], None)?;
     }
     Ok(())

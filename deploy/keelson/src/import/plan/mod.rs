@@ -9,8 +9,8 @@ pub mod volumes;
 
 use std::collections::HashSet;
 
+use keelson_machine::cluster::Layout;
 use keelson_objects::meta;
-use keelson_supervisor::cluster::Layout;
 use serde_json::{Value, json};
 
 use super::directories::Volume;
@@ -63,7 +63,7 @@ fn adapt(object: &mut Object, balanced: &HashSet<String>) -> bool {
         } else if key == "default/kubernetes"
             && let Some(port) = object.value.pointer_mut("/spec/ports/0/targetPort")
         {
-            *port = json!(keelson_supervisor::cluster::Ports::of(0).api);
+            *port = json!(keelson_machine::cluster::Ports::of(0).api);
         }
     }
     let object = &mut object.value;

@@ -2,7 +2,7 @@
 
 use keelson_client::offline::KEEP_PODS_LABEL;
 use keelson_objects::meta;
-use keelson_objects::patch::merge_patch;
+use keelson_objects::value::merge_patch;
 use serde_json::{Value, json};
 
 use super::{Target, has_finished};

@@ -1,4 +1,4 @@
-use keelson_objects::patch::merge_patch;
+use keelson_objects::value::merge_patch;
 
 use super::*;
 

@@ -4,9 +4,10 @@ use std::collections::HashMap;
 use std::path::{Component, Path};
 
 use keelson_objects::meta;
-use keelson_objects::patch::merge_patch;
-use keelson_objects::storage::directories::{CREATE, NODE, PROVISIONER};
-use keelson_objects::storage::{self, PROVISIONED_BY, kept};
+use keelson_objects::value::merge_patch;
+use keelson_volumes::storage;
+use keelson_volumes::storage::directories::{CREATE, NODE, PROVISIONER};
+use keelson_volumes::storage::{PROVISIONED_BY, kept};
 use serde_json::{Value, json};
 
 use super::Target;

@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use keelson_config::k3s;
-use keelson_supervisor::cluster::binary;
-use keelson_supervisor::files;
+use keelson_machine::cluster::binary;
+use keelson_machine::files;
 use serde_json::Value;
 
 use super::Settings;

@@ -1,7 +1,7 @@
 //! The flags of the old cluster, from k3s's annotation of a Node or from kubeadm's static pods. Pure.
 
+use keelson_machine::processes::arguments;
 use keelson_objects::meta;
-use keelson_supervisor::processes::arguments;
 use serde_json::Value;
 
 use crate::import::object::items;

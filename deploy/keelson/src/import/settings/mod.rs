@@ -7,17 +7,17 @@ mod registries;
 
 use std::path::{Path, PathBuf};
 
-use keelson_cli::Result;
+use flags::{Flags, K3S};
+use keelson_machine::cluster::Layout;
+use keelson_machine::{files, host};
 use keelson_objects::meta;
-use keelson_supervisor::cluster::Layout;
-use keelson_supervisor::{files, machine};
+use keelson_terminal::Result;
 use serde_json::{Value, json};
 
 use super::object::{self, Object, text};
 use super::old::Old;
 use super::record;
 use super::report::{Report, some_of};
-use flags::{Flags, K3S};
 
 pub struct Settings<'a> {
     layout: &'a Layout,
@@ -94,7 +94,7 @@ impl<'a> Settings<'a> {
     /// A node that has the machine's usual address is given none, so that it can follow a change of that.
     fn add_addresses(&mut self, node: &Value) {
         let addresses = object::addresses(node);
-        let is_usual = addresses.first().is_none_or(|first| *first == machine::facts().host_address.to_string());
+        let is_usual = addresses.first().is_none_or(|first| *first == host::facts().host_address.to_string());
         self.set("node-ip", (!is_usual).then(|| addresses.join(",")));
         for key in ["node-external-ip", "advertise-address"] {
             self.set(key, self.flags.get(K3S, key).map(str::to_owned));
@@ -118,7 +118,7 @@ impl<'a> Settings<'a> {
     fn add_runtimes(&mut self, objects: &[Object], report: &mut Report) {
         let mut found = vec!["runc"];
         for (handler, binary) in [("crun", "crun"), ("nvidia", "nvidia-container-runtime")] {
-            if let Some(path) = machine::find(binary).filter(|_| self.flags.is_k3s) {
+            if let Some(path) = host::find(binary).filter(|_| self.flags.is_k3s) {
                 self.config["runtimes"][handler] = json!(path);
                 found.push(handler);
             }

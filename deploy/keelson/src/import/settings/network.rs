@@ -1,7 +1,7 @@
 //! Carries over the address ranges, and decides which built-in parts of the network are off. Pure.
 
-use keelson_cli::{Error, Result};
 use keelson_objects::meta;
+use keelson_terminal::{Error, Result};
 use serde_json::Value;
 
 use super::flags::K3S;

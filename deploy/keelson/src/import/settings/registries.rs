@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use keelson_cli::{Error, Result};
-use keelson_supervisor::files;
+use keelson_machine::files;
+use keelson_terminal::{Error, Result};
 use serde_json::{Value, json};
 
 use super::Settings;
@@ -80,8 +80,7 @@ fn with_scheme(endpoint: &str) -> String {
 
 fn docker_entry(auth: &Value) -> Option<Value> {
     // YAML may have read a password as a number.
-    let [user, password] =
-        ["username", "password"].map(|key| keelson_supervisor::processes::arguments::text(&auth[key]));
+    let [user, password] = ["username", "password"].map(|key| keelson_machine::processes::arguments::text(&auth[key]));
     let basic =
         if user.is_empty() { text(auth, "/auth").to_owned() } else { STANDARD.encode(format!("{user}:{password}")) };
     match text(auth, "/identity_token") {

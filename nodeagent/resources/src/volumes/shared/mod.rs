@@ -1,4 +1,4 @@
-//! What a node has of [shared volumes](keelson_volume::sharing): the servers of its own, and the mounts for its pods.
+//! What a node has of [shared volumes](keelson_volumes::sharing): the servers of its own, and the mounts for its pods.
 //!
 //! Both are the kernel's, and are recorded in the runtime directory. So they outlive the agent, and their records end with them at a
 //! reboot. Pods on a volume's own node mount it too, because a `flock` on the directory itself would not exclude one through NFS.

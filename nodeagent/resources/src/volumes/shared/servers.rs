@@ -4,8 +4,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use keelson_files::Volatile;
-use keelson_volume::Volume;
-use keelson_volume::sharing::Server;
+use keelson_volumes::Volume;
+use keelson_volumes::sharing::Server;
 use nodeagent_host::untrusted::if_found;
 use serde::{Deserialize, Serialize};
 

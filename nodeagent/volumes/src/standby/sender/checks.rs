@@ -6,15 +6,14 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
 use std::time::{Duration, Instant};
 
-use keelson_volume::retired::{Fate, Kind};
+use keelson_volumes::retired::{Fate, Kind};
 
 use super::Sender;
-use crate::extents;
-use crate::image_files;
 use crate::retired::Area;
 use crate::sized::Images;
 use crate::sized::mirror::Mirror;
 use crate::standby::protocol::{CHECK_INTERVAL, Checked, Damaged, Message, PIECE_BYTES, checksums};
+use crate::{extents, image_files};
 
 /// One step reads about this much on each node. With a step after each update, that is 5 MiB a second.
 const STEP_BYTES: u64 = 16 << 20;

@@ -9,9 +9,10 @@ use std::os::unix::fs::FileExt as _;
 use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
 
-use keelson_copier::frame;
-use keelson_volume::lineage::Lineage;
-use keelson_volume::replica::Rejection;
+use checks::Cursor;
+use keelson_volumes::copier::frame;
+use keelson_volumes::lineage::Lineage;
+use keelson_volumes::replica::Rejection;
 
 use super::baseline;
 use super::protocol::{
@@ -24,7 +25,6 @@ use crate::kernel::{drop_cache, prefetch, yielding};
 use crate::moves::protocol::{Checksummer, Reply};
 use crate::sized::mirror::{self, Mirror};
 use crate::sized::{Images, Scratch, Slot};
-use checks::Cursor;
 
 const MAX_PAUSE: Duration = Duration::from_secs(3);
 /// The longest that a snapshot without a pause may hold back a volume's writes, which is a tenth of the time between two updates.

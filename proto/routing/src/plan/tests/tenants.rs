@@ -2,7 +2,7 @@
 
 mod attached;
 
-use keelson_claims::record::stamp;
+use keelson_host_claims::record::stamp;
 use proptest::prelude::*;
 
 use super::*;

@@ -11,15 +11,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use keelson_claims::reservations::is_host;
+pub use addresses::{Address, Addresses};
+pub use cloudflare::Pace;
+use keelson_host_claims::reservations::is_host;
 use keelson_process::BoxError;
 use keelson_routing::published::NAMESPACE;
 
 use super::credentials::Credentials;
 use super::record::Txt;
-
-pub use addresses::{Address, Addresses};
-pub use cloudflare::Pace;
 
 const TTL: u32 = 60;
 const POLL: Duration = Duration::from_secs(1);

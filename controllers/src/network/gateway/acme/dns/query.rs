@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use hickory_proto::op::{Message, Query};
 use hickory_proto::rr::{Name, RData, RecordType};
-use keelson_claims::reservations::is_host;
 use keelson_formats::host::without_brackets;
+use keelson_host_claims::reservations::is_host;
 use keelson_process::BoxError;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 

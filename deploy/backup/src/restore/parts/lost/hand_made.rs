@@ -1,10 +1,10 @@
 //! Gives a hand-made volume its data back at its own path, on its own node. A path that has data stays as it is.
 
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
-use keelson_cli::{Error, Result, output, say};
 use keelson_client::{annotation, reference};
-use keelson_copier::{COPIES_PATHS, Job, Occupancy, Restored, Size};
-use keelson_objects::storage::directories::NODE;
+use keelson_terminal::{Error, Result, output, say};
+use keelson_volumes::copier::{COPIES_PATHS, Job, Occupancy, Restored, Size};
+use keelson_volumes::storage::directories::NODE;
 
 use super::super::target::{Target, request};
 use super::super::{checks, plan};

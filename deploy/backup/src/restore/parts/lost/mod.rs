@@ -7,18 +7,18 @@ use std::collections::BTreeMap;
 
 use futures::StreamExt as _;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
-use keelson_cli::{Error, Result, output, say};
 use keelson_client::local_volumes::{image_mode, shape, state_of};
 use keelson_client::storage::volume_name;
 use keelson_client::{DeleteOptions, ListOptions, Patch, annotation, reference};
-use keelson_copier::{Fill, Inspection, RestoreOptions, Size};
-use keelson_objects::storage::backups::LINEAGE;
-use keelson_objects::storage::kept;
-use keelson_objects::storage::sized::ROLL_BACK_TO;
-use keelson_volume::lineage::Verdict;
-use keelson_volume::moves::{ARRIVAL, Arrival};
-use keelson_volume::standby::Freshness;
-use keelson_volume::{image, next_generation};
+use keelson_terminal::{Error, Result, output, say};
+use keelson_volumes::copier::{Fill, Inspection, RestoreOptions, Size};
+use keelson_volumes::lineage::Verdict;
+use keelson_volumes::moves::{ARRIVAL, Arrival};
+use keelson_volumes::standby::Freshness;
+use keelson_volumes::storage::backups::LINEAGE;
+use keelson_volumes::storage::kept;
+use keelson_volumes::storage::sized::ROLL_BACK_TO;
+use keelson_volumes::{image, next_generation};
 use serde_json::{Value, json};
 
 use super::target::{Target, request};

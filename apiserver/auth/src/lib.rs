@@ -1,0 +1,11 @@
+//! Who sends a request, whether they may, and the record of it: [`authentication`], [`authorization`] and [`audit`].
+//!
+//! All three read a request as a [`request_info::RequestInfo`].
+
+#![forbid(unsafe_code)]
+
+pub mod audit;
+pub mod authentication;
+pub mod authorization;
+pub mod expiring;
+pub mod request_info;

@@ -1,0 +1,36 @@
+//! IP forwarding, without which pods reach only their own node. `sysctl --system` switches it off on a hardened machine.
+
+use keelson_formats::family::Family;
+use keelson_terminal::{Error, Result};
+
+use crate::cluster::Cluster;
+
+fn setting(family: Family) -> &'static str {
+    if family == Family::V4 { "net.ipv4.ip_forward" } else { "net.ipv6.conf.all.forwarding" }
+}
+
+fn file(family: Family) -> String {
+    format!("/proc/sys/{}", setting(family).replace('.', "/"))
+}
+
+/// In the network namespace of the thread.
+pub fn enable(family: Family) -> Result<()> {
+    let enabled = match family {
+        Family::V4 => keelson_files::overwrite(file(family), "1"),
+        Family::V6 => keelson_nftables::forwarding::enable_ipv6(),
+    };
+    enabled.map_err(|error| Error::tried(format!("switch {family} forwarding on"), error))
+}
+
+/// The cluster's families in which the machine does not forward.
+pub fn switched_off(cluster: &Cluster) -> impl Iterator<Item = Family> {
+    let is_off = |family: &Family| std::fs::read_to_string(file(*family)).is_ok_and(|value| value.trim() == "0");
+    cluster.bridge_families().iter().filter(is_off)
+}
+
+pub fn problem(family: Family) -> String {
+    format!(
+        "{family} forwarding is off, so pods reach only their own node; type: sysctl -w {}=1, and set it so in /etc/sysctl.d",
+        setting(family)
+    )
+}

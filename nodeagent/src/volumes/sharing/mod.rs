@@ -1,9 +1,0 @@
-//! Serves the node's [shared volumes](keelson_volume::sharing), and watches over its mounts of them. README.md has the reasons.
-
-mod link;
-mod mounts;
-mod nfsd;
-mod servers;
-
-pub use mounts::watch_mounts;
-pub use servers::serve;

@@ -1,5 +1,0 @@
-//! Runs the tests that `deploy/test` has built.
-
-fn main() -> std::process::ExitCode {
-    keelson_tests::suite::main()
-}
