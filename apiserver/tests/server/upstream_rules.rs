@@ -34,7 +34,8 @@ async fn pod_templates_are_validated_as_upstream_does() {
         (volume(json!({"iscsi": {"targetPortal": "a", "iqn": "iqn.b"}})), "volumes[0].iscsi.iqn"),
         (volume(json!({"iscsi": {"targetPortal": "a", "iqn": "iqn.2001-04.com.example:disk"}})), ""),
         (volume(json!({"gitRepo": {"repository": "a", "directory": ".."}})), "volumes[0].gitRepo.directory"),
-        (volume(json!({"image": {"pullPolicy": "x"}})), "volumes[0].image.pullPolicy"),
+        (volume(json!({"image": {"reference": "a", "pullPolicy": "x"}})), "volumes[0].image.pullPolicy"),
+        (volume(json!({"image": {}})), "volumes[0].image.reference"),
         (volume(json!({"projected": {"sources": [token, token]}})), ""),
     ];
     for (mut pod, field) in table {

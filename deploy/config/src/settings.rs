@@ -57,13 +57,7 @@ impl ComponentFlags {
 
     /// Gives the cluster its settings. Nothing is in force before the cluster is saved.
     pub fn give(&self, cluster: &mut Cluster, layout: &Layout, facts: &Facts) -> Result<()> {
-        // `--binaries` may name an earlier release.
-        cluster.writes_audit_log = cluster.is_server() && help(cluster, "apiserver").contains("--audit-log-path");
-        if !cluster.is_witness {
-            // A binary that cannot be run just now says nothing about its flags.
-            let help = help(cluster, "nodeagent");
-            cluster.reserves_memory = help.contains("--default-reserved-memory") || !help.contains("--kube-reserved");
-        }
+        (cluster.writes_audit_log, cluster.reserves_memory) = (cluster.is_server(), !cluster.is_witness);
         if self.keeps_stored || std::env::var_os(STORED_SETTINGS).is_some() {
             return Ok(());
         }

@@ -86,17 +86,6 @@ pub fn validate(spec: &Value, owner: SpecOf, path: &Path, errors: &mut Errors) {
         resources::validate(&limits, &HashSet::new(), &path.child("overhead"), errors);
     }
     super::os::validate(spec, path, errors);
-    for (index, volume) in spec.items("volumes").iter().enumerate() {
-        // A template may leave it to a tool that edits the pods.
-        if owner == SpecOf::Pod && volume.present("image") {
-            volumes::need(
-                volume.sub("image"),
-                &["reference"],
-                &path.child("volumes").index(index).child("image"),
-                errors,
-            );
-        }
-    }
 }
 
 fn validate_resource_claims<'a>(claims: &'a [Value], path: &Path, errors: &mut Errors) -> HashSet<&'a str> {

@@ -97,10 +97,10 @@ pub struct Cluster {
     /// What worked before a change that has not been seen to work yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_good: Option<LastGood>,
-    /// Whether the API server's binary has an audit log.
+    /// Whether the API server writes an audit log, as that of every server does once `keelson up` has run.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub writes_audit_log: bool,
-    /// Whether the nodes reserve memory for Keelson. It is off while their binary is one that cannot.
+    /// Whether the nodes reserve memory for Keelson. `keelson up` sets it on every machine but a witness.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub reserves_memory: bool,
     #[serde(default, skip_serializing_if = "Ranges::is_default")]

@@ -47,12 +47,12 @@ pub async fn run(context: Context) -> Result<(), BoxError> {
     let nodes = Informer::start(&context.client, slim, &context.process.shutdown);
     let ranges = Informer::start(&context.client, InformerOptions::default(), &context.process.shutdown);
     let pods = host_ports::watch(&context);
-    // Not waited for: an API server of an earlier release does not let nodes read it.
     let pool_config = Informer::start(&context.client, address_pools::informer_options(), &context.process.shutdown);
     let synced = context.services.synced().await
         && context.endpoint_slices.synced().await
         && nodes.synced().await
         && ranges.synced().await
+        && pool_config.synced().await
         && pods.synced().await;
     if !synced {
         return Ok(());

@@ -137,7 +137,7 @@ impl Provision {
         }
         let patch = Patch::Merge(json!({"metadata": {"uid": volume.metadata.uid, "annotations": {CREATE: "false"}}}));
         match client.all::<PersistentVolume>().patch(&name, &patch).await {
-            // An API server of an earlier release does not allow it. It is tried again later.
+            // An admission policy may forbid it, which must not keep the pod from starting. It is tried again later.
             Err(error) if !error.is_forbidden() => Err(Error::Failed(format!("cannot annotate PV {name:?}: {error}"))),
             _ => Ok(()),
         }

@@ -92,7 +92,7 @@ mod tests {
             ("shop", &["app=db", "app in (web)"], true),
             ("shop", &[""], true),
             ("shop", &["not a selector"], true),
-            // An API server of an earlier release names only namespaces.
+            // Where there are too many policies, the API server names only their namespaces.
             ("shop", &[], true),
             ("other", &[""], false),
         ] {

@@ -43,7 +43,7 @@ impl Member {
         let (locked, mut holding) = (copies.lock(&grant.name)?, copies.holding(&grant.name)?);
         // Restored objects can name the right primary with too low a generation.
         grant.generation = generation.max(sent.generation);
-        let offered = Offer { version: sent.version, lineage: sent.lineage };
+        let offered = Offer { version: Some(sent.version), lineage: sent.lineage };
         let accepted = replica::accepts(&grant, &offered, &holding);
         if accepted == Err(Rejection::Ahead)
             && let Some((image, record)) = copies.whole(&grant.name)?.filter(|(_, record)| !record.is_ahead)

@@ -103,8 +103,8 @@ pub struct Image {
     pub length: u64,
     /// The generation with which the primary has got the image.
     pub generation: u64,
-    /// The version of the image's data, or `None` from a primary of an earlier release.
-    pub version: Option<Version>,
+    /// The version of the image's data.
+    pub version: Version,
     pub lineage: Option<Lineage>,
 }
 

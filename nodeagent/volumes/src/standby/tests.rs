@@ -194,8 +194,9 @@ fn an_update_that_leaves_its_copies_changes_nothing() {
     let (a, b) = synced_pair();
     for (member, offset) in [(2, 0), (0, BLOCK.capacity), (0, u64::MAX), (1, 0)] {
         with_receiver(&b, |peer| {
-            let images =
-                NAMES.map(|_| Image { length: BLOCK.capacity, generation: 0, version: None, lineage: None }).into();
+            let images = NAMES
+                .map(|_| Image { length: BLOCK.capacity, generation: 0, version: Default::default(), lineage: None })
+                .into();
             let checksum = Checksummer::new(&KEY).sum(b"x");
             let data = |member, offset| Message::Data { member, piece: Piece { offset, checksum } };
             let (begin, update) = (

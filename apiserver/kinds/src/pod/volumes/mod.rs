@@ -85,6 +85,7 @@ pub const SOURCES: &[(&str, SourceRule)] = &[
     ("csi", csi),
     ("ephemeral", ephemeral),
     ("image", |source, _, path, errors| {
+        need(source, &["reference"], path, errors);
         errors.one_of(&path.child("pullPolicy"), source.text("pullPolicy"), &["Always", "IfNotPresent", "Never"])
     }),
 ];

@@ -52,7 +52,7 @@ pub fn serve(images: &Images, names: Vec<String>, peer: &UnixStream, agent: &Uni
         };
         let generation = generation_of(&image)?;
         let stamp = Stamp::open(images, name, generation)?;
-        let (length, version) = (image.metadata()?.len(), Some(stamp.version));
+        let (length, version) = (image.metadata()?.len(), stamp.version);
         announced.push(Image { length, generation, version, lineage: stamp.lineage() });
         stamps.push(stamp);
     }
