@@ -3,11 +3,12 @@
 use std::collections::HashSet;
 
 use apiserver_cluster::certificates::{GROUP, RESOURCE, SigningRequest, expiry};
-use apiserver_registry::tables::{cells, human_duration};
+use apiserver_registry::tables::cells;
 use apiserver_registry::{Cell, Column, Context, Kind, Strategy, Subresource, Variant, Verb};
 use apiserver_validation::conditions::condition;
 use apiserver_validation::fields::{Fields, FieldsMut, same};
 use apiserver_validation::{Errors, Path, names};
+use keelson_formats::durations::human_duration;
 use keelson_objects::field::FieldError;
 use serde_json::{Value, json};
 

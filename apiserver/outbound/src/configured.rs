@@ -1,18 +1,16 @@
 //! A webhook that a kubeconfig file describes, as the flags for authentication, authorization, audit and image policy name them.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
-use apiserver_validation::config_file;
 use apiserver_validation::config_file::Error;
 use apiserver_validation::fields::Fields;
-use base64::Engine;
-use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use http::{HeaderValue, Request, header};
 use keelson_formats::host::without_brackets;
+use keelson_formats::kubeconfig::Context;
+use keelson_process::BoxError;
 use keelson_process::identity::{TlsMaterial, Trust};
-use serde_json::Value;
 use url::{Position, Url};
 
 use super::{Access, Client, Destination, body, complaint, in_words, receive};
@@ -32,8 +30,8 @@ pub struct ConfiguredWebhook {
 impl ConfiguredWebhook {
     /// Uses the current context. Files that it names are relative to its own directory.
     pub fn from_kubeconfig(path: &Path) -> Result<ConfiguredWebhook, Error> {
-        let directory = path.parent().unwrap_or(Path::new("."));
-        Self::new(&config_file::read_yaml(path)?, directory).map_err(|problem| Error::in_file(path, problem))
+        let context = Context::read_for_webhook(path).map_err(|error| Error::in_file(path, error))?;
+        Self::new(&context).map_err(|problem| Error::in_file(path, problem))
     }
 
     /// The pause after the first attempt that fails.
@@ -41,33 +39,33 @@ impl ConfiguredWebhook {
         ConfiguredWebhook { first_pause, ..self }
     }
 
-    fn new(kubeconfig: &Value, directory: &Path) -> Result<ConfiguredWebhook, String> {
-        let context = named(kubeconfig, "context", kubeconfig.text("current-context"))?;
-        let cluster = named(kubeconfig, "cluster", context.text("cluster"))?;
-        let user = named(kubeconfig, "user", context.text("user"))?;
-        if let Some(field) = ["exec", "auth-provider"].into_iter().find(|field| user.present(field)) {
-            return Err(format!("a user with {field} is not supported: give it a client certificate or a token"));
+    fn new(Context { cluster, user, .. }: &Context) -> Result<ConfiguredWebhook, BoxError> {
+        if !user.exec.is_null() || !user.auth_provider.is_null() {
+            return Err(
+                "a user with exec or auth-provider is not supported: give it a client certificate or a token".into()
+            );
         }
-        let server = cluster.text("server");
+        let server = &cluster.server;
         let url = Url::parse(server).map_err(|error| format!("the server {server:?} is not a URL: {error}"))?;
         let ("http" | "https", Some(host), Some(port)) = (url.scheme(), url.host_str(), url.port_or_known_default())
         else {
-            return Err(format!("the server {server:?} must begin with https:// or http://"));
+            return Err(format!("the server {server:?} must begin with https:// or http://").into());
         };
         let host = without_brackets(host).to_owned();
-        let server_name = match (url.scheme(), cluster.text("tls-server-name")) {
+        let server_name = match (url.scheme(), cluster.tls_server_name.as_str()) {
             ("http", _) => "",
             (_, "") => &host,
             (_, name) => name,
         };
-        let ca = material(cluster, "certificate-authority", directory)?;
-        let trust = Trust { ca, anybody: cluster.flag("insecure-skip-tls-verify") == Some(true) };
-        let certificate = material(user, "client-certificate", directory)?;
-        let own = TlsMaterial { ca: Vec::new(), certificate, key: material(user, "client-key", directory)? };
+        let trust = Trust { ca: cluster.ca()?.unwrap_or_default(), anybody: cluster.insecure_skip_tls_verify };
+        let (certificate, key) = (user.certificate()?.unwrap_or_default(), user.key()?.unwrap_or_default());
+        let own = TlsMaterial { ca: Vec::new(), certificate, key };
+        let bearer = user.bearer_token()?.map(|token| format!("Bearer {token}"));
+        let authorization = bearer.or_else(|| user.basic_authorization()).map(HeaderValue::try_from).transpose();
         let own = Some(&own).filter(|own| !own.certificate.is_empty());
         Ok(ConfiguredWebhook {
             client: Client::direct(&Access { server_name: server_name.to_owned(), trust }, own)?,
-            authorization: authorization(user, directory)?,
+            authorization: authorization.map_err(|_| "the token cannot stand in an HTTP header")?,
             destination: Destination::Host { host, port },
             url,
             first_pause: FIRST_PAUSE,
@@ -112,41 +110,4 @@ impl ConfiguredWebhook {
         let response = self.client.send(request).await.map_err(|error| in_words(&error))?;
         receive(response).await
     }
-}
-
-/// An entry of `clusters`, `users` or `contexts`. Upstream's examples for webhooks leave out contexts where there is one of each.
-fn named<'a>(kubeconfig: &'a Value, what: &str, name: &str) -> Result<&'a Value, String> {
-    match (kubeconfig.items(&format!("{what}s")), name) {
-        ([], "") => Ok(&Value::Null),
-        ([only], "") => Ok(only.sub(what)),
-        (all, _) => {
-            let found = all.iter().find(|entry| entry.text("name") == name);
-            found.map(|entry| entry.sub(what)).ok_or_else(|| format!("there is no {what} named {name:?}"))
-        }
-    }
-}
-
-/// PEM from `FIELD-data` or from the file that `FIELD` names; empty without either.
-fn material(owner: &Value, field: &str, directory: &Path) -> Result<Vec<u8>, String> {
-    match (owner.text(&format!("{field}-data")), owner.text(field)) {
-        ("", "") => Ok(Vec::new()),
-        ("", file) => read(directory.join(file)).map(String::into_bytes),
-        (data, _) => BASE64_STANDARD
-            .decode(data.split_ascii_whitespace().collect::<String>())
-            .map_err(|error| format!("{field}-data is not base64: {error}")),
-    }
-}
-
-fn authorization(user: &Value, directory: &Path) -> Result<Option<HeaderValue>, String> {
-    let text = match (user.text("tokenFile"), user.text("token"), user.text("username")) {
-        ("", "", "") => return Ok(None),
-        ("", "", name) => format!("Basic {}", BASE64_STANDARD.encode(format!("{name}:{}", user.text("password")))),
-        ("", token, _) => format!("Bearer {token}"),
-        (file, ..) => format!("Bearer {}", read(directory.join(file))?.trim()),
-    };
-    HeaderValue::from_str(&text).map(Some).map_err(|_| "the token cannot stand in an HTTP header".to_owned())
-}
-
-fn read(path: PathBuf) -> Result<String, String> {
-    config_file::read_text(&path).map_err(|error| error.to_string())
 }

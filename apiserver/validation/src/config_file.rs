@@ -1,16 +1,15 @@
 //! The files that flags name, read as people save them: with a byte-order mark, CRLF, comments and empty lines.
 
 use std::fmt::Display;
-use std::io::Read;
 use std::path::Path;
 
-use keelson_formats::json::drop_nulls;
-use keelson_formats::{json::Limits, yaml};
+use keelson_formats::json::{Limits, drop_nulls};
+use keelson_formats::yaml;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 /// The largest file that is read: a hundred thousand lines of tokens fit.
-const SIZE_LIMIT: usize = 16 << 20;
+const MAX_MIB: u16 = 16;
 
 /// A flag or a file that the server cannot start with.
 #[derive(Debug, thiserror::Error)]
@@ -31,15 +30,8 @@ impl Error {
     }
 }
 
-/// The file's text without a byte-order mark. UTF-16, which Windows PowerShell writes, is known by that mark.
 pub fn read_text(path: &Path) -> Result<String, Error> {
-    let mut bytes = Vec::new();
-    let read = std::fs::File::open(path).and_then(|file| file.take(SIZE_LIMIT as u64 + 1).read_to_end(&mut bytes));
-    read.map_err(|error| Error::in_file(path, error))?;
-    if bytes.len() > SIZE_LIMIT {
-        return Err(Error::in_file(path, format_args!("the file is larger than {} MiB", SIZE_LIMIT >> 20)));
-    }
-    keelson_formats::text::decode(&bytes).map(Into::into).map_err(|error| Error::in_file(path, error))
+    keelson_formats::text::read_at_most(path, MAX_MIB.into()).map_err(|error| Error::in_file(path, error))
 }
 
 /// A YAML or JSON file. A key that is given twice is an error, and a key without a value counts as absent.
@@ -48,7 +40,7 @@ pub fn read_yaml<T: DeserializeOwned>(path: &Path) -> Result<T, Error> {
 }
 
 pub fn from_yaml<T: DeserializeOwned>(text: &str) -> Result<T, String> {
-    let limits = Limits { bytes: SIZE_LIMIT, ..Limits::default() };
+    let limits = Limits { bytes: usize::from(MAX_MIB) << 20, ..Limits::default() };
     let mut value: Value = yaml::from_slice_strict(text.as_bytes(), &limits).map_err(|error| error.to_string())?;
     if value.is_null() {
         return Err("the file is empty".to_owned());

@@ -77,16 +77,13 @@ pub fn elsewhere(path: &Path) -> PathBuf {
 
 /// What a file names, with absolute paths, and whether each was relative.
 fn named_by(file: &Path, content: &[u8], kind: Kind) -> Vec<(PathBuf, Kind, bool)> {
-    let text = String::from_utf8_lossy(content);
-    let text = text.trim_start_matches('\u{feff}');
+    let text = keelson_formats::text::decode_lossy(content);
     let named = match kind {
         Kind::Document => {
-            // The components also read UTF-16.
-            let text = files::text(file).unwrap_or_else(|_| text.to_owned());
             parse_yaml(text.as_bytes(), &Limits::default()).ok().map(|parsed| references::of_document(&parsed.value))
         }
         Kind::Registries if file.ends_with("hosts.toml") => {
-            toml::from_str(text).ok().as_ref().map(references::of_hosts)
+            toml::from_str(&text).ok().as_ref().map(references::of_hosts)
         }
         _ => None,
     };

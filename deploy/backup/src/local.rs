@@ -234,12 +234,11 @@ pub fn describe(layout: &Layout, settings: &Settings) -> Result<Vec<String>> {
     Ok(lines)
 }
 
-/// Such as "3h 5m ago".
+/// Such as "3h5m ago".
 pub fn age(time: Timestamp) -> String {
     match Timestamp::now().duration_since(time).as_secs() {
         ..0 => format!("at {time:.0}, which by this clock is still to come"),
-        seconds @ 0..120 => format!("{seconds}s ago"),
-        seconds => format!("{:#} ago", SignedDuration::from_mins(seconds / 60)),
+        seconds => format!("{} ago", keelson_formats::durations::human_duration(seconds)),
     }
 }
 

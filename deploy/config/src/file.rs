@@ -168,7 +168,6 @@ impl Config {
 
     /// An entry replaces an earlier one of the same key, and `null` removes it.
     pub(crate) fn add(&mut self, file: &Path, source: &str) -> Result<()> {
-        let source = source.trim_start_matches('\u{feff}');
         let parsed = keelson_formats::yaml::parse_yaml(source.as_bytes(), &Default::default());
         let parsed = parsed.map_err(|error| {
             let error = Error::tried(format!("read {}", file.display()), error);
@@ -313,7 +312,7 @@ mod tests {
         let mut config = Config::default();
         config.add(
             Path::new("a"),
-            "\u{feff}# mine\r\n\r\nnodeagent:\r\n  max-pods: 5\r\n  v: 2\r\n  node-ip: x\r\nnode-ip: 192.0.2.1\r\n",
+            "# mine\r\n\r\nnodeagent:\r\n  max-pods: 5\r\n  v: 2\r\n  node-ip: x\r\nnode-ip: 192.0.2.1\r\n",
         )?;
         config.add(Path::new("b"), "nodeagent: {max-pods: 7, v: null}\ntls-san: [a, b]\nscheduler:\n")?;
         config.add(Path::new("c"), "# nothing\n")?;

@@ -1,20 +1,20 @@
 //! A connection with the credentials of a kubeconfig's user: a certificate, a token, a password, or what a plugin prints.
 
 use std::io::IsTerminal;
-use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use keelson_formats::host::without_brackets;
+use keelson_formats::kubeconfig::{Context, User};
 use keelson_terminal::{Error, Result, in_time};
 use keelson_tls::{TlsMaterial, Trust};
 use reqwest::header::{AUTHORIZATION, HeaderMap, HeaderValue};
 use reqwest::{Client, Method, Proxy, RequestBuilder, Url};
 use serde_json::{Value, json};
 
-use super::kubeconfig::{Context, material, read, text};
+use crate::explained;
 
 pub const USER_AGENT: &str = concat!("keelson/", keelson_formats::version::number!());
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -32,15 +32,15 @@ pub struct Session {
 impl Session {
     pub async fn open(context: &Context) -> Result<Session> {
         let Context { cluster, user, .. } = context;
-        let ca = material(cluster, "certificate-authority")?.unwrap_or_default();
+        let ca = cluster.ca().map_err(explained)?.unwrap_or_default();
         let issued = run_plugin(context, &ca).await?;
         let pem = |field: &str| text(&issued, field).map(|text| text.as_bytes().to_vec());
         let pair = match pem("clientCertificateData").zip(pem("clientKeyData")) {
             Some(pair) => Some(pair),
-            None => material(user, "client-certificate")?.zip(material(user, "client-key")?),
+            None => user.certificate().map_err(explained)?.zip(user.key().map_err(explained)?),
         };
         let identity = pair.map(|(certificate, key)| TlsMaterial { ca: Vec::new(), certificate, key });
-        let trust = Trust { ca, anybody: cluster["insecure-skip-tls-verify"] == true };
+        let trust = Trust { ca, anybody: cluster.insecure_skip_tls_verify };
         let tls = trust.client_config(identity.as_ref());
         let mut builder = Client::builder()
             .tls_backend_preconfigured(tls.map_err(|error| Error::tried("use the kubeconfig's certificates", error))?)
@@ -49,21 +49,21 @@ impl Session {
             .user_agent(USER_AGENT);
 
         let unusable =
-            |error: &dyn std::fmt::Display| Error::tried(format!("use the server {:?}", context.server()), error);
-        let mut url = Url::parse(context.server()).map_err(|error| unusable(&error))?;
+            |error: &dyn std::fmt::Display| Error::tried(format!("use the server {:?}", cluster.server), error);
+        let mut url = Url::parse(&cluster.server).map_err(|error| unusable(&error))?;
         let host = without_brackets(url.host_str().unwrap_or_default()).to_owned();
         let is_loopback =
             host == "localhost" || host.parse().is_ok_and(|address: std::net::IpAddr| address.is_loopback());
-        builder = match text(cluster, "proxy-url") {
+        builder = match given(&cluster.proxy_url) {
             Some(proxy) => builder.proxy(Proxy::all(proxy).map_err(|error| Error::tried("use proxy-url", error))?),
             // As for kubectl, HTTPS_PROXY is not for this machine.
             None if is_loopback => builder.no_proxy(),
             None => builder,
         };
-        if let Some(name) = text(cluster, "tls-server-name").filter(|name| *name != host) {
+        if let Some(name) = given(&cluster.tls_server_name).filter(|name| *name != host) {
             let addresses = url.socket_addrs(|| None).map_err(|error| unusable(&error))?;
             url.set_host(Some(name)).map_err(|error| unusable(&error))?;
-            if url.domain().is_none() || text(cluster, "proxy-url").is_some() {
+            if url.domain().is_none() || !cluster.proxy_url.is_empty() {
                 return Err(unusable(&"tls-server-name must be a DNS name, and cannot be used with proxy-url"));
             }
             builder = builder.no_proxy().resolve_to_addrs(name, &addresses);
@@ -74,7 +74,7 @@ impl Session {
 
     /// Whether opening it again may come to other credentials.
     pub fn can_renew(context: &Context) -> bool {
-        context.user["exec"].is_object() || text(&context.user, "tokenFile").is_some()
+        context.user.exec.is_object() || !context.user.token_file.as_os_str().is_empty()
     }
 
     pub fn request(&self, method: Method, path: &str) -> RequestBuilder {
@@ -82,26 +82,23 @@ impl Session {
     }
 }
 
-fn headers(user: &Value, issued: &Value) -> Result<HeaderMap> {
+fn headers(user: &User, issued: &Value) -> Result<HeaderMap> {
     let value = |text: &str| {
         HeaderValue::from_bytes(text.as_bytes())
             .map_err(|_| Error::new("the kubeconfig's user has a control character"))
     };
-    let from_file = text(user, "tokenFile").map(|file| read(Path::new(file))).transpose()?;
-    let from_file = from_file.map(|token| String::from_utf8_lossy(&token).trim().to_owned());
-    let token = from_file.as_deref().or(text(user, "token")).or(text(issued, "token"));
-    let bearer = token.or(text(&user["auth-provider"]["config"], "id-token")).map(|token| format!("Bearer {token}"));
-    let basic = text(user, "username").zip(text(user, "password"));
-    let basic = basic.map(|(name, password)| format!("Basic {}", STANDARD.encode(format!("{name}:{password}"))));
+    let own = user.bearer_token().map_err(explained)?;
+    let token = own.as_deref().or(text(issued, "token")).or(text(&user.auth_provider["config"], "id-token"));
+    let bearer = token.map(|token| format!("Bearer {token}"));
     let mut headers = HeaderMap::new();
-    if let Some(authorization) = bearer.or(basic) {
+    if let Some(authorization) = bearer.or_else(|| user.basic_authorization()) {
         let mut authorization = value(&authorization)?;
         authorization.set_sensitive(true);
         headers.insert(AUTHORIZATION, authorization);
     }
-    if let Some(name) = text(user, "as") {
+    if let Some(name) = given(&user.as_user) {
         headers.insert("impersonate-user", value(name)?);
-        for group in user["as-groups"].as_array().into_iter().flatten().filter_map(Value::as_str) {
+        for group in &user.as_groups {
             headers.append("impersonate-group", value(group)?);
         }
     }
@@ -110,13 +107,13 @@ fn headers(user: &Value, issued: &Value) -> Result<HeaderMap> {
 
 /// The status of the ExecCredential that the user's plugin prints, or null without a plugin.
 async fn run_plugin(context: &Context, ca: &[u8]) -> Result<Value> {
-    let exec = &context.user["exec"];
+    let exec = &context.user.exec;
     let Some(binary) = text(exec, "command") else { return Ok(Value::Null) };
     let is_interactive = exec["interactiveMode"] != "Never" && std::io::stdin().is_terminal();
     let mut info = json!({ "apiVersion": exec["apiVersion"], "kind": "ExecCredential", "spec": { "interactive": is_interactive } });
     if exec["provideClusterInfo"] == true {
         info["spec"]["cluster"] =
-            json!({ "server": context.server(), "certificate-authority-data": STANDARD.encode(ca) });
+            json!({ "server": context.cluster.server, "certificate-authority-data": STANDARD.encode(ca) });
     }
     let list = |field: &str| exec[field].as_array().into_iter().flatten();
     let mut command = tokio::process::Command::new(binary);
@@ -141,12 +138,21 @@ async fn run_plugin(context: &Context, ca: &[u8]) -> Result<Value> {
     }
 }
 
+fn text<'a>(entry: &'a Value, field: &str) -> Option<&'a str> {
+    entry[field].as_str().and_then(given)
+}
+
+/// An empty string is as good as none.
+fn given(text: &str) -> Option<&str> {
+    (!text.is_empty()).then_some(text)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     fn context(user: Value) -> Context {
-        Context { cluster: json!({ "server": "https://127.0.0.1:1" }), user, namespace: None }
+        Context { user: serde_json::from_value(user).expect("a user"), ..Context::default() }
     }
 
     #[tokio::test]

@@ -6,7 +6,6 @@
 
 mod credentials;
 mod discovery;
-mod kubeconfig;
 pub mod manifests;
 mod options;
 
@@ -16,8 +15,8 @@ use std::time::Duration;
 use credentials::Session;
 pub use credentials::USER_AGENT;
 pub use discovery::{Resource, Target, resources_named, split_object};
+use keelson_formats::kubeconfig::{self, Context};
 use keelson_terminal::{Error, Result, in_time};
-use kubeconfig::Context;
 pub use options::{Options, variable};
 use reqwest::header::{ACCEPT, CONTENT_TYPE, HeaderMap, HeaderValue};
 use reqwest::{Method, Response, StatusCode, Url};
@@ -51,19 +50,20 @@ pub fn with_query(path: &str, query: &[(&str, &str)]) -> String {
 impl Remote {
     /// Reads the kubeconfig and runs its credential plugin, if it has one. Nothing is sent yet.
     pub async fn connect(options: &Options) -> Result<Remote> {
-        let mut context = Context::read(&options.kubeconfigs()?, options.context.as_deref())?;
+        let mut context = Context::read(&options.kubeconfigs()?, options.context.as_deref()).map_err(explained)?;
         if let Some(user) = &options.as_user {
-            context.user["as"] = user.as_str().into();
-            context.user["as-groups"] = options.as_groups.clone().into();
+            context.user.as_user = user.clone();
+            context.user.as_groups = options.as_groups.clone();
         }
         let session = Mutex::new(Session::open(&context).await?);
-        let namespace = options.namespace.clone().or(context.namespace.clone()).unwrap_or_else(|| "default".to_owned());
+        let of_context = Some(context.namespace.clone()).filter(|namespace| !namespace.is_empty());
+        let namespace = options.namespace.clone().or(of_context).unwrap_or_else(|| "default".to_owned());
         Ok(Remote { context, session, namespace })
     }
 
     /// One request, whatever its status. `path` has its query. The response's body has no timeout, so it may be a watch.
     pub async fn send(&self, method: Method, path: &str, headers: HeaderMap, body: Vec<u8>) -> Result<Response> {
-        let what = format!("reach {}", self.context.server());
+        let what = format!("reach {}", self.context.cluster.server);
         let attempt = async |session: Session| {
             let request = session.request(method.clone(), path).headers(headers.clone()).body(body.clone());
             in_time(&what, TIMEOUT, async { request.send().await.map_err(|error| with_causes(&error)) }).await
@@ -131,4 +131,13 @@ pub async fn with_status(path: &str, response: Response) -> Result<Value, (Statu
 fn with_causes(error: &reqwest::Error) -> String {
     let causes = std::iter::successors(std::error::Error::source(error), |cause| cause.source());
     causes.last().map_or_else(|| error.to_string(), ToString::to_string)
+}
+
+fn explained(cause: kubeconfig::Error) -> Error {
+    let error = Error::new(cause.to_string());
+    match cause {
+        kubeconfig::Error::NoCurrentContext { .. } => error.hint("give --context"),
+        kubeconfig::Error::Missing { .. } => error.hint("`kubectl config view` shows what there is"),
+        _ => error,
+    }
 }

@@ -15,7 +15,6 @@ pub fn is_yaml(path: &Path) -> bool {
 
 /// Returns each object with the file and the line where its document begins.
 pub fn parse(path: &Path, text: &str) -> Result<Vec<(String, Value)>, String> {
-    let text = text.trim_start_matches('\u{feff}');
     let documents = json_documents(text).unwrap_or_else(|| yaml_documents(text));
     let mut objects = Vec::new();
     for (line, document) in documents {
@@ -118,7 +117,7 @@ mod tests {
     fn documents_and_lists_are_read_with_their_lines() {
         let object = |name: &str| format!("{{apiVersion: v1, kind: ConfigMap, metadata: {{name: {name}}}}}");
         let text = format!(
-            "\u{feff}# mine\r\n---\r\n{}\r\n--- # next\r\n\r\n---\r\nkind: List\r\nitems: [{}]\r\n",
+            "# mine\r\n---\r\n{}\r\n--- # next\r\n\r\n---\r\nkind: List\r\nitems: [{}]\r\n",
             object("a"),
             object("b")
         );

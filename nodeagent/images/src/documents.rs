@@ -45,7 +45,7 @@ pub struct Manifest {
 
 impl Manifest {
     pub fn parse(digest: &str, document: &[u8]) -> Result<Manifest, Error> {
-        let text = String::from_utf8_lossy(document);
+        let text = keelson_formats::text::decode_lossy(document);
         let read = || -> serde_json::Result<Manifest> {
             let [media_type, manifests, config, layers] =
                 Field::document(&text)?.fields(["mediatype", "manifests", "config", "layers"])?;
@@ -147,7 +147,7 @@ pub struct Execution {
 
 impl Config {
     pub fn parse(digest: &str, document: &[u8]) -> Result<Config, Error> {
-        Config::read(&String::from_utf8_lossy(document))
+        Config::read(&keelson_formats::text::decode_lossy(document))
             .map_err(|error| Error::InvalidSpec(format!("image config {digest}: {error}")))
     }
 

@@ -5,6 +5,7 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use keelson_files::mounts::{self, Mount};
 use nodeagent_host::untrusted::if_found;
 
 use super::{Error, Resources, Usage};
@@ -24,23 +25,20 @@ pub struct Cgroups {
 
 impl Cgroups {
     pub fn discover() -> Result<Self, Error> {
-        let text = nodeagent_host::untrusted::mount_table().map_err(Error::io("reading", "/proc/self/mountinfo"))?;
-        Ok(Self::from_mountinfo(&text))
+        Ok(Self::from_mounts(mounts::read().map_err(Error::io("reading", mounts::TABLE))?))
     }
 
+    #[cfg(test)]
     pub(super) fn from_mountinfo(text: &str) -> Self {
+        Self::from_mounts(mounts::parse(text.as_bytes()))
+    }
+
+    fn from_mounts(mounts: Vec<Mount>) -> Self {
         let mut cgroups = Cgroups { hierarchies: Vec::new(), unified: None };
-        for line in text.lines() {
-            // id parent device root mount-point options [tags] - type source super-options
-            let Some((left, right)) = line.split_once(" - ") else { continue };
-            let Some(mount_point) = left.split(' ').nth(4) else { continue };
-            let mut right = right.split(' ');
-            match (right.next(), right.nth(1)) {
-                (Some("cgroup2"), _) => cgroups.unified = Some(mount_point.into()),
-                (Some("cgroup"), Some(options)) => {
-                    let controllers = options.split(',').map(str::to_string).collect();
-                    cgroups.hierarchies.push((controllers, mount_point.into()));
-                }
+        for mount in mounts {
+            match mount.file_system.as_str() {
+                "cgroup2" => cgroups.unified = Some(mount.point),
+                "cgroup" => cgroups.hierarchies.push((mount.options, mount.point)),
                 _ => {}
             }
         }

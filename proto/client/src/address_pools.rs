@@ -51,7 +51,8 @@ impl Pools {
     pub fn parse<'a>(data: impl IntoIterator<Item = (&'a String, &'a String)>) -> Result<Pools, Invalid> {
         let (mut pools, mut count) = (Pools::default(), 0);
         for (pool, text) in data {
-            let lines = text.trim_start_matches('\u{feff}').lines().filter_map(|line| line.split('#').next());
+            let text = keelson_formats::text::decode_lossy(text.as_bytes());
+            let lines = text.lines().filter_map(|line| line.split('#').next());
             for entry in lines.flat_map(|line| line.split(',')).map(str::trim).filter(|entry| !entry.is_empty()) {
                 let invalid = || Invalid::Entry { pool: pool.clone(), entry: entry.chars().take(100).collect() };
                 pools.0.entry(pool.clone()).or_default().push(range(entry).ok_or_else(invalid)?);

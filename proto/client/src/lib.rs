@@ -45,7 +45,7 @@ pub use error::Error;
 /// The Lease that makes the caller a leader; each write can be made to depend on it.
 pub use keelson_grpc::api::LeaderGuard;
 pub use key::ObjectKey;
-pub use kubeconfig::{Kubeconfig, KubeconfigError};
+pub use kubeconfig::Kubeconfig;
 pub use object::{Cached, Object, PartialObject, Resource, annotation, is_later, key_of, reference, slim_metadata};
 pub use options::{ClientOptions, DeleteOptions, ListOptions, Patch, Propagation, WatchOptions};
 pub use transport::connect_through;

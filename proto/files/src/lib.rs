@@ -8,6 +8,7 @@ mod checksum;
 pub mod damage;
 mod draft;
 mod inodes;
+pub mod mounts;
 #[cfg(test)]
 mod tests;
 

@@ -1,38 +1,54 @@
-//! Text as editors save it. A byte-order mark is no part of it, and UTF-16, which Windows PowerShell writes, is known by that mark.
+//! The one place where bytes become text: UTF-8, or UTF-16 with a byte-order mark, which Windows PowerShell writes. The mark is dropped.
 
 use std::borrow::Cow;
-use std::io;
+use std::fs::File;
+use std::io::{self, Read as _};
 use std::path::Path;
 
-/// What is no text.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}: save the file as UTF-8")]
-pub struct NotText(String);
+use encoding_rs::UTF_8;
 
-/// The text of UTF-8, or of UTF-16 that has a byte-order mark.
+#[derive(Debug, thiserror::Error)]
+#[error("line {line} is not valid {encoding}: save the file as UTF-8")]
+pub struct NotText {
+    line: usize,
+    encoding: &'static str,
+}
+
 pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
-    let unit = match bytes {
-        [0xff, 0xfe, ..] => u16::from_le_bytes,
-        [0xfe, 0xff, ..] => u16::from_be_bytes,
-        [0xef, 0xbb, 0xbf, rest @ ..] | rest => {
-            return str::from_utf8(rest).map(Cow::Borrowed).map_err(|error| NotText(error.to_string()));
-        }
-    };
-    let (pairs, []) = bytes[2..].as_chunks() else { return Err(NotText("incomplete UTF-16 character".to_owned())) };
-    let text: Result<_, _> = char::decode_utf16(pairs.iter().copied().map(unit)).collect();
-    text.map_err(|error| NotText(error.to_string()))
+    let (text, encoding, is_malformed) = UTF_8.decode(bytes);
+    if !is_malformed {
+        return Ok(text);
+    }
+    let line = text.chars().take_while(|it| *it != char::REPLACEMENT_CHARACTER).filter(|it| *it == '\n').count() + 1;
+    Err(NotText { line, encoding: encoding.name() })
+}
+
+/// Replaces malformed bytes with U+FFFD, for formats that skip what they cannot read, as PEM does with comments.
+pub fn decode_lossy(bytes: &[u8]) -> Cow<'_, str> {
+    UTF_8.decode(bytes).0
 }
 
 /// Reads a file that a person may have written, in place of [`std::fs::read_to_string`].
 pub fn read(path: impl AsRef<Path>) -> io::Result<String> {
-    let bytes = std::fs::read(path)?;
-    decode(&bytes).map(Cow::into_owned).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
+    into_string(&std::fs::read(path)?)
 }
 
-/// The same in place of [`std::fs::read`], for formats that pass over what they cannot read, as PEM does with comments.
+/// Like [`read`], but fails for a file of more than `max_mib` MiB without reading all of it.
+pub fn read_at_most(path: &Path, max_mib: u64) -> io::Result<String> {
+    let mut bytes = Vec::new();
+    if File::open(path)?.take((max_mib << 20) + 1).read_to_end(&mut bytes)? as u64 > max_mib << 20 {
+        return Err(io::Error::new(io::ErrorKind::FileTooLarge, format!("the file is larger than {max_mib} MiB")));
+    }
+    into_string(&bytes)
+}
+
+/// Reads a file with [`decode_lossy`], for a parser that takes bytes.
 pub fn read_bytes(path: impl AsRef<Path>) -> io::Result<Vec<u8>> {
-    let bytes = std::fs::read(path)?;
-    Ok(decode(&bytes).map_or_else(|_| bytes.clone(), |text| text.into_owned().into_bytes()))
+    Ok(decode_lossy(&std::fs::read(path)?).into_owned().into_bytes())
+}
+
+fn into_string(bytes: &[u8]) -> io::Result<String> {
+    decode(bytes).map(Cow::into_owned).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
 }
 
 #[cfg(test)]
@@ -46,6 +62,7 @@ mod tests {
             let bytes: Vec<u8> = bytes;
             assert_eq!(decode(&bytes).unwrap(), "é\r\n", "{bytes:?}");
         }
-        assert!(decode(b"caf\xe9").unwrap_err().to_string().ends_with("save the file as UTF-8"));
+        let error = decode(b"tea\ncaf\xe9").unwrap_err();
+        assert_eq!(error.to_string(), "line 2 is not valid UTF-8: save the file as UTF-8");
     }
 }

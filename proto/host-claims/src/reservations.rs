@@ -37,8 +37,8 @@ impl Reservations {
         for (namespace, text) in data {
             let owner: Arc<str> = namespace.as_str().into();
             let is_namespace = is_host(namespace) && !namespace.contains(['.', '_']);
-            let lines =
-                text.trim_start_matches('\u{feff}').split(['\n', '\r']).filter_map(|line| line.split('#').next());
+            let text = keelson_formats::text::decode_lossy(text.as_bytes());
+            let lines = text.split(['\n', '\r']).filter_map(|line| line.split('#').next());
             let entries = lines.flat_map(|line| line.split(|it: char| it == ',' || it.is_whitespace()));
             for entry in entries.filter(|entry| !entry.is_empty()) {
                 let host = entry.trim_end_matches('.').to_ascii_lowercase();

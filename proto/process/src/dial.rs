@@ -6,8 +6,11 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use hyper::body::Incoming;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::client::legacy::connect::dns::{GaiResolver, Name};
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tower::{BoxError, Service};
 
@@ -36,6 +39,29 @@ where
         Some(cause) => io::Error::new(cause.kind(), cause.to_string()),
         None => io::Error::other(error),
     })
+}
+
+/// Sends one HTTP/1.1 request over a connection, which is closed when the response has been read or dropped.
+pub async fn send_request<Body>(
+    stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
+    request: http::Request<Body>,
+) -> Result<http::Response<Incoming>, hyper::Error>
+where
+    Body: hyper::body::Body<Data: Send, Error: Into<BoxError>> + Send + 'static,
+{
+    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
+    crate::spawn(connection);
+    sender.send_request(request).await
+}
+
+/// Sends a GET with [`send_request`].
+pub async fn send_get(
+    stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
+    host: &str,
+    path: &str,
+) -> io::Result<http::Response<Incoming>> {
+    let request = http::Request::get(path).header(http::header::HOST, host).body(String::new());
+    send_request(stream, request.map_err(io::Error::other)?).await.map_err(io::Error::other)
 }
 
 #[cfg(test)]

@@ -32,7 +32,7 @@ pub mod terminal;
 mod token_bucket;
 
 pub use backoff::Backoff;
-pub use dial::dial;
+pub use dial::{dial, send_get, send_request};
 pub use eager::Eagerness;
 pub use file_stream::FileStream;
 pub use keelson_formats::{release, version};

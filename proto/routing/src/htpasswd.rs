@@ -20,8 +20,8 @@ pub enum Hash {
 /// The users who can log in, and the number of the first line that cannot be used.
 pub fn read(file: &[u8]) -> (HashMap<String, Hash>, Option<usize>) {
     let (mut users, mut unusable) = (HashMap::new(), None);
-    let text = String::from_utf8_lossy(file);
-    for (number, line) in (1..).zip(text.trim_start_matches('\u{feff}').lines().map(str::trim)) {
+    let text = keelson_formats::text::decode_lossy(file);
+    for (number, line) in (1..).zip(text.lines().map(str::trim)) {
         let mut fields = line.split(':');
         match (fields.next(), fields.next().and_then(hash)) {
             _ if line.is_empty() || line.starts_with('#') => {}

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use base64::{Engine as _, prelude::BASE64_STANDARD};
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use http::{Request, Uri, header};
 use http_body_util::{BodyExt as _, Full, Limited};
-use hyper_util::rt::TokioIo;
 use keelson_formats::host::without_brackets;
-use keelson_process::BoxError;
 use keelson_process::identity::{TlsMaterial, Trust};
+use keelson_process::{BoxError, send_request};
 use rustls::pki_types::ServerName;
 use serde::Deserialize;
 use serde_json::Value;
@@ -69,25 +69,17 @@ pub(super) async fn post(url: &str, tls: &Tls, enable_https: bool, body: &Value)
         .header(header::CONTENT_TYPE, "application/json")
         .body(Full::new(Bytes::from(body.to_string())))?;
     let stream = keelson_process::dial(&format!("{}:{port}", uri.host().unwrap_or(host)), CONNECT_TIMEOUT).await?;
-    if !is_secure {
-        return exchange(TokioIo::new(stream), request).await;
-    }
-    let material = tls.material()?;
-    let trust = Trust { ca: material.ca.clone(), anybody: tls.insecure || (enable_https && material.ca.is_empty()) };
-    let config = trust.client_config(Some(&material).filter(|own| !own.certificate.is_empty()))?;
-    let name = ServerName::try_from(if tls.server_name.is_empty() { host } else { &tls.server_name }.to_owned())?;
-    let connector = tokio_rustls::TlsConnector::from(Arc::new(config));
-    exchange(TokioIo::new(connector.connect(name, stream).await?), request).await
-}
-
-async fn exchange(
-    stream: impl hyper::rt::Read + hyper::rt::Write + Send + Unpin + 'static,
-    request: Request<Full<Bytes>>,
-) -> Result<(u16, Bytes), BoxError> {
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await?;
-    // It ends with the sender, also where the caller stops waiting.
-    keelson_process::spawn(connection);
-    let response = sender.send_request(request).await?;
+    let response = if is_secure {
+        let material = tls.material()?;
+        let trust =
+            Trust { ca: material.ca.clone(), anybody: tls.insecure || (enable_https && material.ca.is_empty()) };
+        let config = trust.client_config(Some(&material).filter(|own| !own.certificate.is_empty()))?;
+        let name = ServerName::try_from(if tls.server_name.is_empty() { host } else { &tls.server_name }.to_owned())?;
+        let connector = tokio_rustls::TlsConnector::from(Arc::new(config));
+        send_request(connector.connect(name, stream).await?, request).await?
+    } else {
+        send_request(stream, request).await?
+    };
     let code = response.status().as_u16();
     Ok((code, Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect().await?.to_bytes()))
 }

@@ -180,7 +180,9 @@ impl Summary {
 
     fn restarts_text(&self, now: i64) -> String {
         match self.last_restart {
-            Some(last) if self.restarts > 0 => format!("{} ({} ago)", self.restarts, age::human_duration(now - last)),
+            Some(last) if self.restarts > 0 => {
+                format!("{} ({} ago)", self.restarts, keelson_formats::durations::human_duration(now - last))
+            }
             _ => self.restarts.to_string(),
         }
     }

@@ -1,32 +1,7 @@
 //! How long ago something was, in the short form that kubectl prints: `45s`, `5m3s`, `2d4h`.
 
+use keelson_formats::durations::human_duration;
 use serde_json::Value;
-
-/// Two units at most, and the coarser the longer.
-pub fn human_duration(seconds: i64) -> String {
-    const MINUTE: i64 = 60;
-    const HOUR: i64 = 60 * MINUTE;
-    const DAY: i64 = 24 * HOUR;
-    const YEAR: i64 = 365 * DAY;
-    let two = |whole: i64, unit: char, rest: i64, rest_unit: char| match rest {
-        0 => format!("{whole}{unit}"),
-        rest => format!("{whole}{unit}{rest}{rest_unit}"),
-    };
-    match seconds {
-        // a clock may run a little ahead of the one that wrote the time
-        ..-1 => "<invalid>".to_owned(),
-        -1 => "0s".to_owned(),
-        _ if seconds < 2 * MINUTE => format!("{seconds}s"),
-        _ if seconds < 10 * MINUTE => two(seconds / MINUTE, 'm', seconds % MINUTE, 's'),
-        _ if seconds < 3 * HOUR => format!("{}m", seconds / MINUTE),
-        _ if seconds < 8 * HOUR => two(seconds / HOUR, 'h', seconds % HOUR / MINUTE, 'm'),
-        _ if seconds < 2 * DAY => format!("{}h", seconds / HOUR),
-        _ if seconds < 8 * DAY => two(seconds / DAY, 'd', seconds % DAY / HOUR, 'h'),
-        _ if seconds < 2 * YEAR => format!("{}d", seconds / DAY),
-        _ if seconds < 8 * YEAR => two(seconds / YEAR, 'y', seconds % YEAR / DAY, 'd'),
-        _ => format!("{}y", seconds / YEAR),
-    }
-}
 
 /// Seconds since the epoch of an RFC 3339 time.
 pub fn epoch_seconds(time: &Value) -> Option<i64> {

@@ -134,7 +134,7 @@ pub fn since(time: &Value, now: i64) -> String {
 /// From one time to another, which is `now` where it is absent; nothing before it began.
 pub fn duration(from: &Value, to: &Value, now: i64) -> String {
     match age::epoch_seconds(from) {
-        Some(from) => age::human_duration(age::epoch_seconds(to).unwrap_or(now) - from),
+        Some(from) => keelson_formats::durations::human_duration(age::epoch_seconds(to).unwrap_or(now) - from),
         None => String::new(),
     }
 }

@@ -17,7 +17,7 @@ pub fn cell(object: &Value, path: &str, kind: &str, now: i64) -> Value {
         }
         ("number", Value::Number(_)) => value.clone(),
         ("date", Value::String(_)) => match age::epoch_seconds(value) {
-            Some(then) => age::human_duration(now - then).into(),
+            Some(then) => keelson_formats::durations::human_duration(now - then).into(),
             None => "<invalid>".into(),
         },
         _ => Value::Null,

@@ -11,6 +11,5 @@ mod json_path;
 mod projection;
 mod render;
 
-pub use age::human_duration;
 pub use projection::Projection;
 pub use render::{Meta, Table, projection};

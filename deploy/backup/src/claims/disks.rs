@@ -49,13 +49,9 @@ fn disks_of(path: &Path) -> BTreeSet<PathBuf> {
 
 /// Returns the block device that is mounted at or above the path.
 fn mounted_device(path: &Path) -> Option<u64> {
-    let mounts = std::fs::read_to_string("/proc/self/mounts").ok()?;
-    let sources = mounts.lines().filter_map(|line| {
-        let mut fields = line.split(' ');
-        fields.next().zip(fields.next())
-    });
-    let (source, _) = sources.filter(|(_, point)| path.starts_with(point)).max_by_key(|(_, point)| point.len())?;
-    Some(Path::new(source.starts_with("/dev/").then_some(source)?).metadata().ok()?.rdev())
+    let mounts = keelson_files::mounts::read().ok()?;
+    let source = &keelson_files::mounts::holder(&mounts, path)?.source;
+    Some(source.starts_with("/dev").then_some(source)?.metadata().ok()?.rdev())
 }
 
 fn whole_disks(device: &Path) -> BTreeSet<PathBuf> {

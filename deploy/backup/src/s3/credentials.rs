@@ -107,7 +107,7 @@ fn read(file: &Path, profile: &str) -> Result<Keys> {
 /// Lines before the first section count as `default`.
 fn value(text: &str, profile: &str, name: &str) -> Option<String> {
     let (mut section, mut found) = ("default", None);
-    for line in text.trim_start_matches('\u{feff}').lines().map(str::trim) {
+    for line in text.lines().map(str::trim) {
         if let Some((header, _)) = line.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
             section = header.trim().trim_start_matches("profile ").trim();
         } else if let Some((key, value)) = line.split_once('=')
@@ -182,7 +182,7 @@ mod tests {
 
     #[test]
     fn a_key_is_found_in_its_own_section() {
-        let text = "\u{feff}a=0\r\n# b = 1\r\n[profile x] # mine\r\n  A = \"k+/=\" ; old\r\n\r\n[y]\r\nb=2\r\nb=3\r\n";
+        let text = "a=0\r\n# b = 1\r\n[profile x] # mine\r\n  A = \"k+/=\" ; old\r\n\r\n[y]\r\nb=2\r\nb=3\r\n";
         let found = [("default", "a"), ("default", "b"), ("x", "a"), ("x", "b"), ("y", "b")]
             .map(|(profile, name)| value(text, profile, name).unwrap_or_default());
         assert_eq!(found, ["0", "", "k+/=", "", "3"]);

@@ -148,7 +148,6 @@ fn of_file(layout: &Layout, file: &Path) -> Result<Target> {
 
 /// Those of a kubeconfig's users, or of a PEM file.
 fn certificates_in(text: &str) -> Vec<Certificate> {
-    let text = text.trim_start_matches('\u{feff}');
     let parsed = keelson_formats::yaml::parse_yaml(text.as_bytes(), &Default::default());
     let kubeconfig = parsed.map_or(Value::Null, |parsed| parsed.value);
     let Some(users) = kubeconfig["users"].as_array() else { return Certificate::all(text) };
@@ -222,7 +221,7 @@ mod tests {
         let kubeconfig =
             format!("# a\nusers:\n- user:\n    client-certificate-data: {}\n", BASE64_STANDARD.encode(&pem));
         for text in [pem, kubeconfig] {
-            let found = certificates_in(&format!("\u{feff}{}", text.replace('\n', "\r\n")));
+            let found = certificates_in(&text.replace('\n', "\r\n"));
             let entry = |revoked_at| Entry { name: "system:node:a".to_owned(), revoked_at, key_sha256: None };
             assert!(
                 !found[0].is_revoked_by(&entry(before - 1))

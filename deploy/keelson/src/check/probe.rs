@@ -52,15 +52,8 @@ impl Listener<'_> {
     /// The status code of a GET with one of this machine's identities, or without credentials.
     pub async fn get(&self, identity: Option<&str>, path: &str) -> io::Result<u16> {
         within_timeout(async {
-            let mut stream = self.connect(identity).await?;
-            let request = format!(
-                "GET {path} HTTP/1.1\r\nHost: {}\r\nUser-Agent: keelson-check\r\nConnection: close\r\n\r\n",
-                self.name
-            );
-            stream.write_all(request.as_bytes()).await?;
-            let mut line = [0; "HTTP/1.1 200".len()];
-            stream.read_exact(&mut line).await?;
-            String::from_utf8_lossy(&line[9..]).parse().map_err(|_| io::Error::other("the response is not HTTP"))
+            let response = keelson_process::send_get(self.connect(identity).await?, self.name, path).await?;
+            Ok(response.status().as_u16())
         })
         .await
     }

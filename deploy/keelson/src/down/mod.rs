@@ -9,10 +9,11 @@ mod volumes;
 use std::collections::{BTreeSet, HashSet};
 use std::path::PathBuf;
 
+use keelson_files::mounts::Mount;
 use keelson_machine::cluster::{Cluster, Layout, Mark};
 use keelson_machine::host::containers::remove_group;
 use keelson_machine::host::mounts::real;
-use keelson_machine::host::{Mount, Table, mounts, network, slot};
+use keelson_machine::host::{Table, mounts, network, slot};
 use keelson_machine::plan::containerd;
 use keelson_machine::processes::unit;
 use keelson_machine::{files, host, plan};

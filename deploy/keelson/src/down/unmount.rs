@@ -3,9 +3,10 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 
+use keelson_files::mounts::Mount;
 use keelson_machine::cluster::{Cluster, Layout};
+use keelson_machine::host::mounts;
 use keelson_machine::host::mounts::real;
-use keelson_machine::host::{Mount, mounts};
 use keelson_machine::{files, host};
 use keelson_terminal::{Error, Result, output};
 

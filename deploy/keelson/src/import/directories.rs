@@ -10,6 +10,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use keelson_files::Durable;
+use keelson_files::mounts::{self, Mount};
 use keelson_machine::cluster::Layout;
 use keelson_machine::files;
 use keelson_machine::host::Table;
@@ -182,20 +183,15 @@ pub fn move_tree(from: &Path, to: &Path) -> Result<()> {
 
 /// Fails if a container has the directory mounted, which the old cluster's stop has not reached.
 fn refuse_users(directory: &Path) -> Result<()> {
-    let name = format!("/{}", directory.file_name().unwrap_or_default().display());
-    let shows_it = |mount: &str| {
-        let mut fields = mount.split(' ').skip(3);
-        // The private mounts of other services may have copies of the kubelet's, through which nothing writes.
-        fields.next().is_some_and(|root| root.ends_with(&name))
-            && fields.next().is_some_and(|at| !at.contains("/kubelet/"))
+    // The private mounts of other services may have copies of the kubelet's, through which nothing writes.
+    let shows_it = |mount: &Mount| {
+        mount.root.file_name() == directory.file_name() && !mount.point.to_string_lossy().contains("/kubelet/")
     };
     let identity = |path: &Path| path.metadata().ok().map(|found| (found.dev(), found.ino()));
     for process in files::entries(Path::new("/proc")) {
-        let mounts = std::fs::read_to_string(process.join("mountinfo")).unwrap_or_default();
-        let mut points = mounts.lines().filter(|mount| shows_it(mount)).filter_map(|mount| mount.split(' ').nth(4));
-        if points
-            .any(|at| identity(&process.join(format!("root{at}"))).is_some_and(|it| Some(it) == identity(directory)))
-        {
+        let table = mounts::parse(&std::fs::read(process.join("mountinfo")).unwrap_or_default());
+        let from_outside = |mount: Mount| identity(&process.join("root").join(mount.point.strip_prefix("/").ok()?));
+        if table.into_iter().filter(shows_it).filter_map(from_outside).any(|it| Some(it) == identity(directory)) {
             let pid = process.file_name().unwrap_or_default().display();
             return Err(Error::new(format!("the process {pid} still has {} mounted", directory.display()))
                 .hint("end it, and type the command again"));

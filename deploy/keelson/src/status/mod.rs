@@ -8,6 +8,7 @@ pub mod standing;
 use k8s_openapi::api::core::v1::Node;
 use keelson_backup::report;
 use keelson_client::nodes::is_ready;
+use keelson_formats::durations::human_duration;
 use keelson_machine::cluster::{Cluster, Layout};
 use keelson_machine::plan::ProcessSpec;
 use keelson_machine::processes::health::probe;
@@ -272,7 +273,9 @@ impl Status {
         for Process { name, pid, memory_bytes, restarts, age_seconds, .. } in &self.processes {
             let memory = memory_bytes.map_or_else(|| "?".to_owned(), |bytes| mebibytes(bytes as f64));
             lines.push(match pid {
-                Some(pid) => format!("{name:<24} {pid:>8} {memory:>10} {restarts:>9} {:>9}", duration(*age_seconds)),
+                Some(pid) => {
+                    format!("{name:<24} {pid:>8} {memory:>10} {restarts:>9} {:>9}", human_duration(*age_seconds))
+                }
                 None => format!("{name:<24} not running"),
             });
         }
@@ -392,15 +395,5 @@ fn summary(node: &Node) -> NodeSummary {
         address: api::address(node).map(|address| address.to_string()).unwrap_or_default(),
         pod_cidr: node.spec.as_ref().and_then(|spec| spec.pod_cidr.clone()).unwrap_or_default(),
         version: info.map(|info| info.kubelet_version.clone()).unwrap_or_default(),
-    }
-}
-
-/// Seconds as kubectl shows an age: two units at most.
-fn duration(seconds: i64) -> String {
-    match seconds.max(0) {
-        seconds if seconds < 120 => format!("{seconds}s"),
-        seconds if seconds < 7200 => format!("{}m{}s", seconds / 60, seconds % 60),
-        seconds if seconds < 172_800 => format!("{}h{}m", seconds / 3600, seconds % 3600 / 60),
-        seconds => format!("{}d{}h", seconds / 86_400, seconds % 86_400 / 3600),
     }
 }

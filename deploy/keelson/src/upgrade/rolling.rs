@@ -1,8 +1,7 @@
 //! One process after the other is ended, started by the supervisor from its new binary, and seen to be well. Containers belong to
 //! none of them and go on.
 
-use std::fs::File;
-use std::io::{Read, Write};
+use std::io::Read;
 use std::net::{Ipv4Addr, TcpStream};
 use std::time::{Duration, Instant};
 
@@ -12,7 +11,6 @@ use keelson_machine::processes::Record;
 use keelson_machine::store::{Access, records};
 use keelson_machine::{api, plan, processes};
 use keelson_terminal::{Error, Progress, Result, in_time, output};
-use nix::sched::{CloneFlags, setns};
 
 use crate::installation::deadline::Deadline;
 
@@ -112,35 +110,22 @@ async fn is_well(layout: &Layout, cluster: &Cluster, process: &ProcessSpec) -> R
     let pid = record.ok_or_else(|| Error::new("it does not run"))?.pid;
     let ports = cluster.ports();
     let listens = |port: u16| TcpStream::connect((Ipv4Addr::LOCALHOST, port)).map(drop);
+    let is_ready = |port: u16| keelson_machine::processes::health::readyz(pid, (Ipv4Addr::LOCALHOST, port).into());
     let seen = match process.kind() {
         "raftstore" => {
             let before = cluster.member_names().iter().take_while(|name| *name != process.owner()).count();
-            is_ready(pid, ports.store_health + u16::try_from(before).expect("there are five at most"))
+            is_ready(ports.store_health + u16::try_from(before).expect("there are five at most")).await
         }
         "apiserver" => api::nodes(&api::client(layout)?).await.map(|_| listens(ports.api_grpc))?,
         "controllers" => listens(ports.controllers),
         "scheduler" => listens(ports.scheduler),
         "containerd" => std::os::unix::net::UnixStream::connect(layout.containerd_socket(process.owner())).map(drop),
-        "gateway" => is_ready(pid, ports.gateway_health),
-        keelson_mesh::PROCESS => is_ready(pid, ports.tunnel_health),
-        "nodeproxy" => is_ready(pid, ports.proxy_health),
-        _ => is_ready(pid, ports.node_health),
+        "gateway" => is_ready(ports.gateway_health).await,
+        keelson_mesh::PROCESS => is_ready(ports.tunnel_health).await,
+        "nodeproxy" => is_ready(ports.proxy_health).await,
+        _ => is_ready(ports.node_health).await,
     };
     seen.map_err(|error| Error::new(error.to_string()))
-}
-
-/// Asks `/readyz` in the network of a process, from a thread that is not needed afterwards.
-fn is_ready(pid: i32, port: u16) -> std::io::Result<()> {
-    let asking = std::thread::spawn(move || {
-        setns(File::open(format!("/proc/{pid}/ns/net"))?, CloneFlags::CLONE_NEWNET)?;
-        let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port))?;
-        stream.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
-        stream.write_all(b"GET /readyz HTTP/1.0\r\n\r\n")?;
-        let mut status = [0; "HTTP/1.0 200".len()];
-        stream.read_exact(&mut status)?;
-        if status.ends_with(b"200") { Ok(()) } else { Err(std::io::Error::other("it is not ready")) }
-    });
-    asking.join().expect("nothing in there panics")
 }
 
 #[cfg(test)]

@@ -21,7 +21,7 @@ pub use address::{is_here, source_towards};
 pub use choosing::{Addresses, choose_address, choose_second_address};
 use keelson_formats::family::Family;
 use keelson_terminal::{Error, Result};
-pub use mounts::{Mount, Table};
+pub use mounts::Table;
 pub use path::find;
 pub use routes::routes;
 

@@ -5,11 +5,10 @@
 //! Where a mount lies tells which it is, because `down` must find them after a crash, also those that drivers and pods have made.
 
 use std::collections::BTreeSet;
-use std::ffi::OsString;
-use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use keelson_files::mounts::{self, Mount};
 use keelson_terminal::{Error, Result};
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 
@@ -21,24 +20,12 @@ const NFS_UNMOUNT_TIMEOUT: Duration = Duration::from_secs(5);
 const OF_THE_AGENT: [&str; 7] =
     ["pods", "plugins", "volumes", "runtime", "plugins_registry", "device-plugins", "pod-resources"];
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Mount {
-    id: String,
-    parent: String,
-    /// The device, and the directory of its file system, that the mount shows.
-    source: (String, PathBuf),
-    pub point: PathBuf,
-    pub file_system: String,
-}
-
 /// All mounts, the oldest first.
 pub struct Table(Vec<Mount>);
 
 impl Table {
     pub fn read() -> Result<Table> {
-        let path = Path::new("/proc/thread-self/mountinfo");
-        let text = std::fs::read(path).map_err(|error| Error::file("read", path, error))?;
-        Ok(Table(text.split(|byte| *byte == b'\n').filter_map(parse).collect()))
+        mounts::read().map(Table).map_err(|error| Error::file("read", Path::new(mounts::TABLE), error))
     }
 
     /// Those at a directory and below it.
@@ -49,20 +36,19 @@ impl Table {
 
     /// The one that a path lies on.
     pub fn holder(&self, path: &Path) -> Option<&Mount> {
-        let path = real(path);
-        self.0.iter().filter(|mount| path.starts_with(&mount.point)).max_by_key(|mount| mount.point.iter().count())
+        mounts::holder(&self.0, &real(path))
     }
 
     /// The device and the directory that a mount covers.
     fn covered_by(&self, mount: &Mount) -> Option<(String, PathBuf)> {
         let parent = self.0.iter().find(|parent| parent.id == mount.parent)?;
         let below = mount.point.strip_prefix(&parent.point).ok()?;
-        Some((parent.source.0.clone(), parent.source.1.join(below)))
+        Some((parent.device.clone(), parent.root.join(below)))
     }
 
     /// Its files are still at that path when it has been unmounted.
     pub fn is_bound_to_itself(&self, mount: &Mount) -> bool {
-        self.covered_by(mount).as_ref() == Some(&mount.source)
+        self.covered_by(mount).is_some_and(|(device, root)| device == mount.device && root == mount.root)
     }
 
     /// Those that the agents, containerd, CSI drivers and pods have made.
@@ -99,7 +85,8 @@ impl Table {
         let outermost: Vec<_> = outermost.map(|mount| (*mount, self.covered_by(mount))).collect();
         let is_alike = |mount: &&Mount| {
             outermost.iter().any(|(one, covered)| {
-                one.id == mount.id || (one.source == mount.source && *covered == self.covered_by(mount))
+                one.id == mount.id
+                    || (one.device == mount.device && one.root == mount.root && *covered == self.covered_by(mount))
             })
         };
         self.0.iter().filter(is_alike).collect()
@@ -146,7 +133,7 @@ pub fn end_sharing(node_runtime: &Path) -> Result<()> {
     let directory = node_runtime.join("nfs");
     for client in Table::read()?.within(&directory).filter(|mount| mount.file_system == "nfs4") {
         // From Linux 6.5 on, this fails all later requests too. A forced unmount fails only those that are under way.
-        let _ = keelson_files::overwrite(format!("/sys/fs/nfs/{}/shutdown", client.source.0), "1");
+        let _ = keelson_files::overwrite(format!("/sys/fs/nfs/{}/shutdown", client.device), "1");
         let (point, (done, finished)) = (client.point.clone(), std::sync::mpsc::channel());
         // An older kernel takes the mount away at once, and then waits for the server for minutes.
         std::thread::spawn(move || done.send(umount2(&point, MntFlags::MNT_FORCE | MntFlags::MNT_DETACH)));
@@ -162,30 +149,6 @@ pub fn end_sharing(node_runtime: &Path) -> Result<()> {
 /// The kernel names mounts without links.
 pub fn real(path: &Path) -> PathBuf {
     path.canonicalize().unwrap_or_else(|_| path.to_owned())
-}
-
-/// A line of proc_pid_mountinfo(5).
-fn parse(line: &[u8]) -> Option<Mount> {
-    let fields: Vec<&[u8]> = line.split(|byte| *byte == b' ').collect();
-    let text = |index: usize| Some(String::from_utf8_lossy(fields.get(index)?).into_owned());
-    Some(Mount {
-        id: text(0)?,
-        parent: text(1)?,
-        source: (text(2)?, unescaped(fields.get(3)?)),
-        point: unescaped(fields.get(4)?),
-        file_system: text(fields.iter().position(|field| *field == b"-")? + 1)?,
-    })
-}
-
-fn unescaped(mut field: &[u8]) -> PathBuf {
-    let mut path = Vec::new();
-    while let Some((first, rest)) = field.split_first() {
-        let octal = rest.get(..3).filter(|_| *first == b'\\').and_then(|digits| str::from_utf8(digits).ok());
-        let escaped = octal.and_then(|digits| u8::from_str_radix(digits, 8).ok());
-        path.push(escaped.unwrap_or(*first));
-        field = &rest[if escaped.is_some() { 3 } else { 0 }..];
-    }
-    OsString::from_vec(path).into()
 }
 
 #[cfg(test)]

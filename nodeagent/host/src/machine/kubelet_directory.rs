@@ -9,10 +9,9 @@ use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
+use keelson_files::mounts;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use parking_lot::Mutex;
-
-use crate::untrusted::{mount_point, mount_table};
 
 pub const NAME: &str = "/var/lib/kubelet";
 
@@ -40,16 +39,17 @@ pub fn share(root: &Path) -> io::Result<()> {
     static TURN: Mutex<()> = Mutex::new(());
     let _turn = TURN.lock();
     let root = &root.canonicalize()?;
-    let (holder, is_shared) = holder(&mount_table()?, root).unwrap_or_default();
-    if is_shared {
+    let table = mounts::read()?;
+    let holder = mounts::holder(&table, root);
+    if holder.is_some_and(|holder| holder.is_shared) {
         return Ok(());
     }
-    if holder != *root {
+    if holder.is_none_or(|holder| holder.point != *root) {
         let covered = std::fs::File::open(root)?;
         mount(Some(root), root, None::<&str>, MsFlags::MS_BIND | MsFlags::MS_REC, None::<&str>)?;
         // Volumes are mounted twice now, and the covered mounts would keep their pods' directories for ever.
         let covered_path = PathBuf::from(format!("/proc/self/fd/{}", covered.as_raw_fd()));
-        for point in mount_table()?.lines().filter_map(mount_point).filter(|point| point != root) {
+        for point in mounts::read()?.into_iter().map(|mount| mount.point).filter(|point| point != root) {
             if let Ok(rest) = point.strip_prefix(root) {
                 // Each is listed twice, and gone the second time.
                 let _ = umount2(&covered_path.join(rest), MntFlags::MNT_DETACH);
@@ -57,12 +57,6 @@ pub fn share(root: &Path) -> io::Result<()> {
         }
     }
     Ok(mount(None::<&str>, root, None::<&str>, MsFlags::MS_SHARED | MsFlags::MS_REC, None::<&str>)?)
-}
-
-/// The mount that `path` lies in, and whether it is shared.
-fn holder(table: &str, path: &Path) -> Option<(PathBuf, bool)> {
-    let mounts = table.lines().filter_map(|line| Some((mount_point(line)?, line.contains(" shared:"))));
-    mounts.filter(|(point, _)| path.starts_with(point)).max_by_key(|(point, _)| point.components().count())
 }
 
 #[cfg(test)]
@@ -79,19 +73,5 @@ mod tests {
         ] {
             assert_eq!(resolve(Path::new(root), Path::new(path)), Path::new(meant));
         }
-    }
-
-    #[test]
-    fn mount_points_are_read_with_their_escapes() {
-        let line = r"36 35 98:0 / /mnt/with\040space rw,noatime - tmpfs tmpfs rw";
-        assert_eq!(mount_point(line), Some(PathBuf::from("/mnt/with space")));
-        assert_eq!(mount_point("36 35"), None);
-    }
-
-    #[test]
-    fn the_innermost_mount_decides() {
-        let table = "1 0 8:0 / / rw shared:1 - ext4 /dev/a rw\n2 1 8:1 / /var rw - ext4 /dev/b rw\n";
-        assert_eq!(holder(table, Path::new("/var/lib")), Some(("/var".into(), false)));
-        assert_eq!(holder(table, Path::new("/various")), Some(("/".into(), true)));
     }
 }

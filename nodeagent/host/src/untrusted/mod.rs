@@ -6,7 +6,6 @@ mod responding;
 
 use std::any::Any;
 use std::io;
-use std::path::PathBuf;
 
 pub use deadline::{FILE_SYSTEM_TIMEOUT, blocking_within};
 pub use nodeagent_volumes::untrusted::{Handle, Mounts, if_found, is_too_deep, remove_tree, walk};
@@ -38,24 +37,4 @@ async fn on_thread(work: AnyWork) -> io::Result<AnyResult> {
         let _ = sender.send(work());
     })?;
     result.await.map_err(|_| io::Error::other("the thread panicked"))
-}
-
-/// `/proc/self/mountinfo`. The source of a subPath stands in it under a name that a pod chose, which need not be UTF-8.
-pub fn mount_table() -> io::Result<String> {
-    Ok(String::from_utf8_lossy(&std::fs::read("/proc/self/mountinfo")?).into_owned())
-}
-
-/// The fifth field of a line of mountinfo, with its octal escapes resolved.
-pub fn mount_point(line: &str) -> Option<PathBuf> {
-    let field = line.split(' ').nth(4)?;
-    let mut path = String::with_capacity(field.len());
-    let mut rest = field;
-    while let Some(position) = rest.find('\\') {
-        path.push_str(&rest[..position]);
-        let code = rest.get(position + 1..position + 4)?;
-        path.push(char::from(u8::from_str_radix(code, 8).ok()?));
-        rest = &rest[position + 4..];
-    }
-    path.push_str(rest);
-    Some(PathBuf::from(path))
 }

@@ -9,7 +9,6 @@ use futures::{StreamExt as _, TryStreamExt as _};
 use http::{Method, StatusCode};
 use http_body_util::{BodyExt as _, Empty};
 use hyper::body::Incoming;
-use hyper_util::rt::TokioIo;
 use k8s_openapi::api::core::v1::Node;
 use keelson_client::informer::Informer;
 use keelson_client::local_volumes::agent_address;
@@ -121,9 +120,7 @@ impl Peers {
         // Another node may have the address by now, so the certificate must have this one's name.
         let connector = TlsConnector::from(Arc::new(self.identity.client_config()?));
         let stream = connector.connect(node.to_owned().try_into()?, stream).await?;
-        let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-        keelson_process::spawn(connection);
-        Ok(sender.send_request(request.body(Empty::<bytes::Bytes>::new())?).await?)
+        Ok(keelson_process::send_request(stream, request.body(Empty::<bytes::Bytes>::new())?).await?)
     }
 }
 

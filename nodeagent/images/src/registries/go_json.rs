@@ -14,9 +14,9 @@ const MAX_ELEMENTS: usize = 50_000;
 pub struct Field<'a>(Vec<&'a RawValue>);
 
 impl<'a> Field<'a> {
-    /// A whole document. A byte-order mark before it is skipped.
+    /// Parses a whole document.
     pub fn document(text: &'a str) -> serde_json::Result<Field<'a>> {
-        serde_json::from_str(text.trim_start_matches('\u{feff}')).map(Field::of)
+        serde_json::from_str(text).map(Field::of)
     }
 
     pub fn of(value: &'a RawValue) -> Field<'a> {

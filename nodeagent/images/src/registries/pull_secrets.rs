@@ -49,7 +49,7 @@ fn entries(secret: &Secret) -> Entries {
     let is_legacy = secret.type_.as_deref() == Some("kubernetes.io/dockercfg");
     let key = if is_legacy { ".dockercfg" } else { ".dockerconfigjson" };
     let Some(data) = secret.data.as_ref().and_then(|data| data.get(key)) else { return Vec::new() };
-    let text = String::from_utf8_lossy(&data.0);
+    let text = keelson_formats::text::decode_lossy(&data.0);
     let entries = if is_legacy { Field::document(&text).and_then(|auths| of_auths(&auths)) } else { of_config(&text) };
     // Not the error, which may quote a password.
     let (namespace, name) = (secret.metadata.namespace.as_deref(), secret.metadata.name.as_deref());

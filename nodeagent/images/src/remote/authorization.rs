@@ -112,7 +112,7 @@ async fn fetch(request: RequestBuilder) -> Result<HeaderValue, RegistryError> {
         });
     }
     let body = read_body(response, TOKEN_RESPONSE_LIMIT).await?;
-    let body = String::from_utf8_lossy(&body);
+    let body = keelson_formats::text::decode_lossy(&body);
     let fields = Field::document(&body).and_then(|document| document.fields(["access_token", "token"]));
     let token =
         fields.into_iter().flatten().filter_map(|field| field.value::<String>().ok()).find(|one| !one.is_empty());

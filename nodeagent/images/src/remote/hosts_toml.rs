@@ -12,7 +12,7 @@ use super::host::{ClientCertificate, Host};
 /// The mirrors in the file's order, and last the registry itself. That one has no address unless the file names a `server`.
 /// `directory` is where relative paths begin.
 pub fn parse(text: &str, directory: &Path) -> Result<Vec<Host>, String> {
-    let mut top: Table = text.trim_start_matches('\u{feff}').parse().map_err(|error: toml::de::Error| {
+    let mut top: Table = text.parse().map_err(|error: toml::de::Error| {
         let line = error.span().map_or(0, |span| text.bytes().take(span.start).filter(|byte| *byte == b'\n').count());
         // Not the error's own text, which quotes the line: that may hold a token.
         format!("line {}: {}", line + 1, error.message())
@@ -126,7 +126,7 @@ mod tests {
             [host."https://cache/v2/project"]
               override_path = true
         "#;
-        for text in [text.to_owned(), format!("\u{feff}{}", text.replace('\n', "\r\n"))] {
+        for text in [text.to_owned(), text.replace('\n', "\r\n")] {
             let hosts = parse(&text, Path::new("/certs")).expect("valid");
             let urls: Vec<String> = hosts.iter().map(Host::url).collect();
             let mirrors = "http://mirror:5000/v2 https://blobs.only/v2 https://plain/v2 https://has.a/path/v2";

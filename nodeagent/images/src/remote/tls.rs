@@ -14,7 +14,6 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, SignatureScheme};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::host::Host;
 
@@ -89,14 +88,9 @@ pub async fn is_spoken_at(address: &str) -> bool {
         if address.rsplit_once(':').is_none_or(|(_, port)| port.parse::<u16>().is_err()) {
             return dial(&format!("{address}:443"), PROBE_TIMEOUT).await.map(|_| true);
         }
-        let mut stream = dial(address, PROBE_TIMEOUT).await?;
-        stream
-            .write_all(format!("GET /v2/ HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n").as_bytes())
-            .await?;
-        let mut response = Vec::new();
+        let response = keelson_process::send_get(dial(address, PROBE_TIMEOUT).await?, address, "/v2/").await;
         // A TLS server may also just break the connection off.
-        let _ = stream.take("HTTP/1.1 400".len() as u64).read_to_end(&mut response).await;
-        Ok(!response.starts_with(b"HTTP/") || response.ends_with(b" 400"))
+        Ok(response.ok().is_none_or(|response| response.status() == 400))
     };
     matches!(tokio::time::timeout(PROBE_TIMEOUT, probe).await, Ok(Ok(true)))
 }

@@ -3,30 +3,14 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use http::uri::PathAndQuery;
-use tonic::client::Grpc;
+use tonic::Code;
 use tonic::transport::Endpoint;
-use tonic::{Code, Request};
-use tonic_prost::ProstCodec;
+use tonic_health::pb::HealthCheckRequest;
+use tonic_health::pb::health_check_response::ServingStatus;
+use tonic_health::pb::health_client::HealthClient;
 
 use super::execution::Outcome;
 use super::tcp::join;
-
-#[derive(Clone, PartialEq, prost::Message)]
-struct HealthCheckRequest {
-    #[prost(string, tag = "1")]
-    service: String,
-}
-
-#[derive(Clone, PartialEq, prost::Message)]
-struct HealthCheckResponse {
-    /// UNKNOWN, SERVING, NOT_SERVING, SERVICE_UNKNOWN.
-    #[prost(int32, tag = "1")]
-    status: i32,
-}
-
-const SERVING: i32 = 1;
-const CHECK: &str = "/grpc.health.v1.Health/Check";
 
 pub async fn check(ip: IpAddr, port: u16, service: &str, timeout: Duration) -> Outcome {
     let address = join(&ip.to_string(), port);
@@ -51,23 +35,11 @@ async fn call(address: &str, service: &str) -> Outcome {
             return Outcome::Failure(format!("error: failed to connect service at \"{address}\": {cause}"));
         }
     };
-    let mut client = Grpc::new(channel);
-    if let Err(error) = client.ready().await {
-        return Outcome::Failure(format!("error: failed to connect service at \"{address}\": {error}"));
-    }
-    let request = Request::new(HealthCheckRequest { service: service.to_owned() });
-    let codec = ProstCodec::<HealthCheckRequest, HealthCheckResponse>::default();
-    match client.unary(request, PathAndQuery::from_static(CHECK), codec).await {
-        Ok(response) if response.get_ref().status == SERVING => Outcome::Success,
-        Ok(response) => {
-            let status = match response.get_ref().status {
-                0 => "UNKNOWN",
-                2 => "NOT_SERVING",
-                3 => "SERVICE_UNKNOWN",
-                _ => "unrecognized",
-            };
-            Outcome::Failure(format!("service unhealthy (responded with \"{status}\")"))
-        }
+    match HealthClient::new(channel).check(HealthCheckRequest { service: service.to_owned() }).await {
+        Ok(response) => match response.get_ref().status() {
+            ServingStatus::Serving => Outcome::Success,
+            status => Outcome::Failure(format!("service unhealthy (responded with {:?})", status.as_str_name())),
+        },
         Err(status) if status.code() == Code::Unimplemented => Outcome::Failure(
             "error: this server does not implement the grpc health protocol (grpc.health.v1.Health)".to_owned(),
         ),

@@ -3,17 +3,15 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use nodeagent_host::untrusted::{mount_point, mount_table};
-
 /// The mount points below the agent's directory at one moment.
 pub struct MountPoints(Vec<PathBuf>);
 
 impl MountPoints {
     pub fn read(root: &Path) -> io::Result<MountPoints> {
         // The kernel lists real paths.
-        let (real, table) = (root.canonicalize()?, mount_table()?);
+        let (real, table) = (root.canonicalize()?, keelson_files::mounts::read()?);
         let below = |point: PathBuf| Some(root.join(point.strip_prefix(&real).ok()?));
-        Ok(MountPoints(table.lines().filter_map(mount_point).filter_map(below).collect()))
+        Ok(MountPoints(table.into_iter().map(|mount| mount.point).filter_map(below).collect()))
     }
 
     /// Whether anything is mounted at the path or below it.

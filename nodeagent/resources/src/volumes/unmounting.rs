@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use nix::errno::Errno;
 use nix::fcntl::{OFlag, OpenHow, ResolveFlag, openat2};
 use nix::mount::{MntFlags, umount2};
-use nodeagent_host::untrusted::{Handle, if_found, mount_point, mount_table};
+use nodeagent_host::untrusted::{Handle, if_found};
 
 /// A walk gives up after this many files.
 const MAX_WALKED: usize = 256;
@@ -49,9 +49,9 @@ fn unmount_by_walking(directory: &Path) -> io::Result<()> {
 }
 
 fn unmount_by_table(directory: &Path) -> io::Result<()> {
-    let table = mount_table()?;
+    let table = keelson_files::mounts::read()?;
     let mut points: Vec<PathBuf> =
-        table.lines().filter_map(mount_point).filter(|point| point.starts_with(directory)).collect();
+        table.into_iter().map(|mount| mount.point).filter(|point| point.starts_with(directory)).collect();
     points.sort_by_key(|point| std::cmp::Reverse(point.components().count()));
     points.iter().try_for_each(|point| detach(point))
 }
@@ -84,8 +84,9 @@ mod tests {
             let walked = unmount_by_walking(&pod);
             assert_eq!(walked.is_ok(), files == 1, "{walked:?}");
             walked.or_else(|_| unmount_below(&pod)).expect("unmounted");
-            let table = mount_table().expect("the table");
-            let left: Vec<_> = table.lines().filter_map(mount_point).filter(|point| point.starts_with(&root)).collect();
+            let table = keelson_files::mounts::read().expect("the table");
+            let left: Vec<_> =
+                table.into_iter().map(|mount| mount.point).filter(|point| point.starts_with(&root)).collect();
             detach(&other).expect("unmounted");
             assert_eq!(left, [other]);
         }

@@ -10,11 +10,12 @@ use std::time::Duration;
 
 use futures::stream::{self, StreamExt as _};
 use k8s_openapi::api::core::v1::{Pod, Volume};
+use keelson_files::mounts::{self, Mount};
 use keelson_grpc::observation::Strain;
 use keelson_grpc::observation::strain::Kind;
 use nix::sys::stat::{major, minor};
 use nix::sys::statvfs::{FsFlags, Statvfs, statvfs};
-use nodeagent_host::untrusted::{await_response, blocking_within, mount_table};
+use nodeagent_host::untrusted::{await_response, blocking_within};
 use nodeagent_pods::context::Context;
 use nodeagent_pods::state_file;
 use nodeagent_resources::{spec, volumes};
@@ -48,7 +49,7 @@ pub async fn strains(context: &Context, pods: &[Arc<Pod>]) -> Option<(Vec<Strain
     readings.sort_by_key(|(index, ..)| *index);
     let has_all = has_pods && readings.len() == count;
 
-    let (mounts, mut disks, mut strains) = (mount_table().ok()?, Vec::new(), Vec::new());
+    let (mounts, mut disks, mut strains) = (mounts::read().ok()?, Vec::new(), Vec::new());
     for (_, reading, Directory { path, pod_uid, name, is_written, .. }) in readings {
         let (device, found) = match reading {
             Ok((device, status)) => (Some(device), evaluate(&status, is_written, has_failed(&mounts, device))),
@@ -124,11 +125,10 @@ async fn read(directory: &Directory) -> io::Result<(u64, Statvfs)> {
 }
 
 /// After an error, ext4 no longer sets the read-only flag. Since Linux 6.15 its options tell.
-fn has_failed(mounts: &str, device: u64) -> bool {
+fn has_failed(mounts: &[Mount], device: u64) -> bool {
     let device = format!("{}:{}", major(device), minor(device));
-    let options =
-        mounts.lines().find(|line| line.split(' ').nth(2) == Some(&device)).and_then(|it| it.rsplit(' ').next());
-    options.unwrap_or_default().split(',').any(|option| matches!(option, "emergency_ro" | "shutdown"))
+    let mount = mounts.iter().find(|mount| mount.device == device);
+    mount.is_some_and(|mount| mount.options.iter().any(|option| matches!(option.as_str(), "emergency_ro" | "shutdown")))
 }
 
 fn evaluate(status: &Statvfs, is_written: bool, has_failed: bool) -> Option<(Kind, u64, u64)> {
@@ -152,6 +152,9 @@ mod tests {
     fn only_the_options_of_the_device_itself_tell_of_a_failure() {
         let mounts = "30 1 7:1 / /shutdown rw - ext4 /dev/loop1 rw,errors=remount-ro\n\
                       31 1 7:10 / /b rw - ext4 /dev/loop10 rw,errors=remount-ro,emergency_ro\n";
-        assert_eq!([1, 10, 2].map(|minor| has_failed(mounts, makedev(7, minor))), [false, true, false]);
+        assert_eq!(
+            [1, 10, 2].map(|minor| has_failed(&mounts::parse(mounts.as_bytes()), makedev(7, minor))),
+            [false, true, false]
+        );
     }
 }

@@ -66,7 +66,7 @@ fn read(paths: &[PathBuf]) -> Result<Vec<String>, Error> {
 
 /// The blocks of a PEM file. Text between them is ignored.
 pub(in crate::authentication) fn pem_blocks(text: &str) -> Result<Vec<Pem>, String> {
-    let lines: Vec<&str> = text.trim_start_matches('\u{feff}').lines().map(str::trim).collect();
+    let lines: Vec<&str> = text.lines().map(str::trim).collect();
     let blocks: Result<_, _> = Pem::iter_from_buffer(lines.join("\n").as_bytes()).collect();
     blocks.map_err(|error| format!("invalid PEM: {error}"))
 }

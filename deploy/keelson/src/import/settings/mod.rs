@@ -152,7 +152,9 @@ impl<'a> Settings<'a> {
 /// Returns what kubeadm gives to the kubelets of all nodes, or null.
 fn kubelet_configuration(objects: &[Object]) -> Value {
     let source = object::find(objects, "configmaps", "kube-system/kubelet-config").map(|it| text(it, "/data/kubelet"));
-    source.and_then(|source| serde_yaml_ng::from_str(source).ok()).unwrap_or_default()
+    source
+        .and_then(|source| keelson_formats::yaml::from_slice(source.as_bytes(), &Default::default()).ok())
+        .unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -136,9 +136,8 @@ impl Mount {
     /// Returns its device as `MAJOR:MINOR`, or `None` if it is not mounted. Blocks.
     fn device(&self) -> io::Result<Option<String>> {
         let Some(directory) = if_found(self.directory.canonicalize())? else { return Ok(None) };
-        let (table, point) = (untrusted::mount_table()?, Some(directory.join("root")));
-        let line = table.lines().find(|line| untrusted::mount_point(line) == point);
-        Ok(line.and_then(|line| line.split(' ').nth(2)).map(str::to_owned))
+        let point = directory.join("root");
+        Ok(keelson_files::mounts::read()?.into_iter().find(|mount| mount.point == point).map(|mount| mount.device))
     }
 
     pub fn is_aborted(&self) -> bool {
