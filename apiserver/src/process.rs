@@ -27,7 +27,7 @@ async fn run(options: Options, process: Process) -> Result<(), BoxError> {
     }
     if options.compare_encryption {
         let store = server::open_store(&options, &process).await?;
-        return Ok(apiserver_listeners::peer_encryption::before_joining(&store).await?);
+        return apiserver_listeners::peer_encryption::before_joining(&store).await;
     }
     if options.import {
         return crate::import::load(&server::open_store(&options, &process).await?).await;

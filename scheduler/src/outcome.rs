@@ -89,7 +89,7 @@ impl Outcomes {
         extenders: &[Extender],
         pod: &PodInfo,
         nodes: Vec<Choice>,
-    ) -> Result<Advice, String> {
+    ) -> Result<Advice, extenders::Error> {
         extenders::advise(extenders, pod, &extenders::whole(&self.client, pod).await?, nodes).await
     }
 
@@ -99,7 +99,7 @@ impl Outcomes {
         extenders: &[Extender],
         pod: &PodInfo,
         offers: Vec<Offer>,
-    ) -> Result<Vec<Offer>, String> {
+    ) -> Result<Vec<Offer>, extenders::Error> {
         extenders::vet(extenders, &self.client, pod, &extenders::whole(&self.client, pod).await?, offers).await
     }
 
@@ -125,7 +125,7 @@ impl Outcomes {
             let binding = async {
                 match binder {
                     None => outcomes.post_binding(&pod, &node).instrument(span).await.map_err(BindFailure::of),
-                    Some(binder) => binder.bind(&pod, &node).await.map_err(rejection),
+                    Some(binder) => binder.bind(&pod, &node).await.map_err(|error| rejection(error.to_string())),
                 }
             };
             let result = caught("binding", binding).await.map_err(rejection).flatten();

@@ -15,6 +15,7 @@ use apiserver_validation::fields::{Fields, FieldsMut};
 use async_trait::async_trait;
 use bytes::Bytes;
 use keelson_objects::status::StatusError;
+use keelson_process::BoxError;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
@@ -92,7 +93,7 @@ impl ImagePolicyWebhook {
         })
     }
 
-    async fn ask(&self, review: Bytes) -> Result<Arc<Status>, String> {
+    async fn ask(&self, review: Bytes) -> Result<Arc<Status>, BoxError> {
         let key: [u8; 32] = Sha256::digest(&review).into();
         if let Some(status) = self.responses.get(&key) {
             return Ok(status);

@@ -84,11 +84,11 @@ pub async fn at_start(store: &Store, own: SocketAddr, shutdown: &Shutdown) {
 }
 
 /// For a server that is about to join. Nothing is written.
-pub async fn before_joining(store: &Store) -> Result<(), String> {
+pub async fn before_joining(store: &Store) -> Result<(), keelson_process::BoxError> {
     store.encryption_health()?;
     repeatedly(store, Server::Joining).await.map_err(|failure| match failure {
-        Failure::Store(error) => format!("cannot read the cluster's store: {error}"),
-        Failure::Mismatch(why) => why,
+        Failure::Store(error) => format!("cannot read the cluster's store: {error}").into(),
+        Failure::Mismatch(why) => why.into(),
     })
 }
 

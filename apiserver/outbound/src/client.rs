@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 use rustls::pki_types::ServerName;
 
 use super::connector::{Connector, PodDialer};
+use crate::Error;
 
 /// Clients that are kept. One that goes is made again when it is needed.
 const CLIENTS: usize = 256;
@@ -46,7 +47,7 @@ pub struct Client(legacy::Client<Connector, Body>);
 
 impl Client {
     /// A client for hosts that the server's own configuration names.
-    pub fn direct(access: &Access, own: Option<&TlsMaterial>) -> Result<Client, String> {
+    pub fn direct(access: &Access, own: Option<&TlsMaterial>) -> Result<Client, Error> {
         connecting(None, access, own, None)
     }
 
@@ -82,7 +83,7 @@ impl Clients {
         access: &Access,
         own: Option<&TlsMaterial>,
         peer: Option<&str>,
-    ) -> Result<Client, String> {
+    ) -> Result<Client, Error> {
         let mut clients = self.0.lock();
         let shown = own.map_or(&[][..], |own| &own.certificate);
         let is_same = |kept: &Kept| kept.access == *access && kept.shown == shown && kept.peer.as_deref() == peer;
@@ -109,12 +110,13 @@ fn connecting(
     access: &Access,
     own: Option<&TlsMaterial>,
     peer: Option<&str>,
-) -> Result<Client, String> {
+) -> Result<Client, Error> {
     let tls = match access.server_name.as_str() {
         "" => None,
         name => {
-            let config = access.trust.client_config(own).map_err(|error| error.to_string())?;
-            let name = ServerName::try_from(name.to_owned()).map_err(|error| format!("{name:?}: {error}"))?;
+            let config = access.trust.client_config(own).map_err(Error::configuration)?;
+            let name = ServerName::try_from(name.to_owned())
+                .map_err(|error| Error::configuration(format!("{name:?}: {error}")))?;
             Some((Arc::new(config), name))
         }
     };

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use apiserver_validation::config_file::Error;
+use apiserver_validation::config_file;
 use apiserver_validation::fields::Fields;
 use bytes::Bytes;
 use http::{HeaderValue, Request, header};
@@ -13,7 +13,8 @@ use keelson_process::BoxError;
 use keelson_process::identity::{TlsMaterial, Trust};
 use url::{Position, Url};
 
-use super::{Access, Client, Destination, body, complaint, in_words, receive};
+use super::{Access, Client, Destination, body, receive};
+use crate::Error;
 
 /// Upstream's defaults: five attempts, and each pause is half as long again as the one before.
 const ATTEMPTS: u32 = 5;
@@ -29,9 +30,9 @@ pub struct ConfiguredWebhook {
 
 impl ConfiguredWebhook {
     /// Uses the current context. Files that it names are relative to its own directory.
-    pub fn from_kubeconfig(path: &Path) -> Result<ConfiguredWebhook, Error> {
-        let context = Context::read_for_webhook(path).map_err(|error| Error::in_file(path, error))?;
-        Self::new(&context).map_err(|problem| Error::in_file(path, problem))
+    pub fn from_kubeconfig(path: &Path) -> Result<ConfiguredWebhook, config_file::Error> {
+        let context = Context::read_for_webhook(path).map_err(|error| config_file::Error::in_file(path, error))?;
+        Self::new(&context).map_err(|problem| config_file::Error::in_file(path, problem))
     }
 
     /// The pause after the first attempt that fails.
@@ -73,20 +74,17 @@ impl ConfiguredWebhook {
     }
 
     /// Posts JSON and returns the body of the response. What may pass (no connection, 429, 5xx) is tried again within the timeout.
-    ///
-    /// # Errors
-    /// Why there is no response, in the words of upstream's client.
     #[keelson_process::boxed]
-    pub async fn post(&self, json: Bytes, timeout: Duration) -> Result<Bytes, String> {
+    pub async fn post(&self, json: Bytes, timeout: Duration) -> Result<Bytes, Error> {
         let deadline = tokio::time::Instant::now() + timeout;
         let (mut pause, mut attempts) = (self.first_pause, 0);
         loop {
             let response = tokio::time::timeout_at(deadline, self.exchange(json.clone())).await;
-            let problem = match response.unwrap_or_else(|_| Err("context deadline exceeded".to_owned())) {
+            let problem = match response.unwrap_or(Err(Error::TimedOut)) {
                 Ok((200..=206, body)) => return Ok(body),
-                Ok((code @ (429 | 500..), body)) => complaint(code, &body),
-                Ok((code, body)) => return Err(complaint(code, &body)),
-                Err(why) => format!("Post {:?}: {why}", self.url.as_str()),
+                Ok((code @ (429 | 500..), body)) => Error::Status { code, body },
+                Ok((code, body)) => return Err(Error::Status { code, body }),
+                Err(cause) => Error::Post { url: self.url.to_string(), cause: cause.into() },
             };
             attempts += 1;
             if attempts == ATTEMPTS || tokio::time::Instant::now() + pause >= deadline {
@@ -97,17 +95,17 @@ impl ConfiguredWebhook {
         }
     }
 
-    async fn exchange(&self, json: Bytes) -> Result<(u16, Bytes), String> {
+    async fn exchange(&self, json: Bytes) -> Result<(u16, Bytes), Error> {
         let uri = self.destination.uri(&self.url[Position::BeforePath..Position::AfterQuery]);
-        let mut request = Request::post(uri.map_err(|error| error.to_string())?)
+        let mut request = Request::post(uri?)
             .header(header::HOST, &self.url[Position::BeforeHost..Position::AfterPort])
             .header(header::CONTENT_TYPE, "application/json")
             .header(header::ACCEPT, "application/json, */*");
         if let Some(authorization) = &self.authorization {
             request = request.header(header::AUTHORIZATION, authorization);
         }
-        let request = request.body(body(json)).map_err(|error| error.to_string())?;
-        let response = self.client.send(request).await.map_err(|error| in_words(&error))?;
+        let request = request.body(body(json))?;
+        let response = self.client.send(request).await?;
         receive(response).await
     }
 }

@@ -8,6 +8,7 @@ mod client;
 mod configured;
 mod connector;
 mod destination;
+mod error;
 mod failure;
 mod response;
 
@@ -15,5 +16,6 @@ pub use client::{Access, Body, Client, Clients, body};
 pub use configured::ConfiguredWebhook;
 pub use connector::{Io, PodDialer};
 pub use destination::Destination;
+pub use error::Error;
 pub use failure::in_words;
 pub use response::{MAX_RESPONSE_BYTES, complaint, receive};

@@ -5,7 +5,7 @@ use http::Response;
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use hyper::body::Incoming;
 
-use super::in_words;
+use crate::Error;
 
 /// More than the largest patch of the largest object.
 pub const MAX_RESPONSE_BYTES: usize = 16 << 20;
@@ -14,14 +14,12 @@ const SHOWN: usize = 1024;
 
 /// Its code and its body.
 #[keelson_process::boxed]
-pub async fn receive(response: Response<Incoming>) -> Result<(u16, Bytes), String> {
+pub async fn receive(response: Response<Incoming>) -> Result<(u16, Bytes), Error> {
     let code = response.status().as_u16();
     match Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect().await {
         Ok(body) => Ok((code, body.to_bytes())),
-        Err(error) if error.is::<LengthLimitError>() => {
-            Err(format!("the response is larger than {} MiB", MAX_RESPONSE_BYTES >> 20))
-        }
-        Err(error) => Err(in_words(error.as_ref())),
+        Err(error) if error.is::<LengthLimitError>() => Err(Error::TooLarge),
+        Err(error) => Err(Error::Connection(error)),
     }
 }
 

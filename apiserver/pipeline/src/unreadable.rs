@@ -38,7 +38,7 @@ impl Pipeline {
         let stored = stored.ok_or_else(|| StatusError::not_found(&resource, name))?;
         if apiserver_storage::undecryptable(&stored.value).is_some() {
             // The object is whole if only a KMS plugin is down.
-            self.store.encryption_health().map_err(StatusError::service_unavailable)?;
+            self.store.encryption_health().map_err(|error| StatusError::service_unavailable(error.to_string()))?;
         } else if apiserver_cache::decode(kind, &kind.relative_key(namespace, name), &stored.value, stored.mod_revision)
             .is_ok()
         {

@@ -3,6 +3,7 @@
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::NodeCondition;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use keelson_client::nodes::{NETWORK_NOT_READY, TOO_FEW_INODES};
 use nodeagent_host::machine::pressure::Pressure;
 
 /// What was found out about the node.
@@ -69,15 +70,16 @@ pub fn conditions(findings: &Findings, previous: &[NodeCondition], now: Timestam
 /// Upstream's message alone sends people to `df`, which shows free space.
 pub(super) fn name_inodes(conditions: &mut [NodeCondition]) {
     for condition in conditions.iter_mut().filter(|one| one.type_ == "DiskPressure" && one.status == "True") {
-        condition.message.get_or_insert_default().push_str(": too few free inodes");
+        condition.message.get_or_insert_default().push_str(TOO_FEW_INODES);
     }
 }
 
 fn ready(findings: &Findings) -> (bool, String, String) {
     let runtime = findings.runtime.as_ref().err().map(|reason| format!("container runtime is down: {reason}"));
-    let network = findings.network.as_ref().err().map(|reason| {
-        format!("container runtime network not ready: NetworkReady=false reason:NetworkPluginNotReady message:{reason}")
-    });
+    let network =
+        findings.network.as_ref().err().map(|reason| {
+            format!("{NETWORK_NOT_READY}: NetworkReady=false reason:NetworkPluginNotReady message:{reason}")
+        });
     let shutdown = findings.is_shutting_down.then(|| "node is shutting down".to_owned());
     let problems: Vec<String> = runtime.into_iter().chain(network).chain(shutdown).collect();
     match problems.as_slice() {

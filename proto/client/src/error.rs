@@ -67,6 +67,16 @@ impl Error {
         })
     }
 
+    /// Nothing serves the path, as opposed to an object that is missing.
+    pub fn is_no_such_resource(&self) -> bool {
+        self.status().is_some_and(|error| error.status().message == StatusError::no_such_resource().status().message)
+    }
+
+    /// The API server has rejected the caller's certificate as revoked.
+    pub fn is_revoked(&self) -> bool {
+        self.to_string().contains(keelson_objects::status::REVOKED)
+    }
+
     pub fn is_transport(&self) -> bool {
         matches!(self, Error::Transport { .. })
     }

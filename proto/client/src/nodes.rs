@@ -27,3 +27,8 @@ pub fn pod_subnets(node: &Node) -> Vec<IpNet> {
     };
     texts.iter().filter_map(|text| text.parse::<IpNet>().ok()).map(|subnet| subnet.trunc()).collect()
 }
+
+/// Begins the message of `Ready` if the network is the node's first problem. Upstream has one reason for all problems.
+pub const NETWORK_NOT_READY: &str = "container runtime network not ready";
+/// Ends the message of `DiskPressure` if inodes are short, and not bytes.
+pub const TOO_FEW_INODES: &str = ": too few free inodes";

@@ -432,6 +432,9 @@ impl StatusError {
     }
 }
 
+/// Ends the message with which an API server rejects a revoked certificate. The reason is only `Unauthorized`, so machines go by this.
+pub const REVOKED: &str = "has been revoked";
+
 #[cfg(test)]
 mod tests {
     use super::*;

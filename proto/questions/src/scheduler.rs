@@ -5,6 +5,9 @@ use serde_json::Value;
 
 use crate::PodKey;
 
+/// Upstream's reason for a pod whose claim is still waiting for its volume.
+pub const UNBOUND_CLAIMS: &str = "pod has unbound immediate PersistentVolumeClaims";
+
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Question {
     /// What each node has against a pod that waits. The reply is [`Verdicts`].

@@ -24,7 +24,9 @@ pub const STATE_SECRET: &str = "keelson-gateway";
 pub const STATE_KEY: &str = "state.json";
 /// On a Node: its [`Ports`] as JSON.
 pub const PORTS: &str = keys::GATEWAY_PORTS;
-/// The same for UDP.
+/// Begins the state of a port that the gateway has not opened because something else on the node has it.
+pub const LEFT_TO: &str = "it is left to";
+/// Like [`PORTS`], for UDP.
 pub const UDP_PORTS: &str = "keelson.dev/gateway-udp-ports";
 /// A key beside [`STATE_KEY`], without which a gateway of 0.7.0 watches only a part of the resources.
 pub const ALL_RESOURCES_KEY: &str = "all-resources";

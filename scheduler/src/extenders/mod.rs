@@ -3,22 +3,24 @@
 //!
 //! They are asked about the nodes that do and their responses come as messages, so that no decision waits for them.
 
+mod error;
 mod preemption;
 mod wire;
 
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use error::Error;
 use k8s_openapi::api::core::v1::Node;
 use keelson_client::Client;
 use keelson_formats::durations;
+pub(crate) use preemption::vet;
 use serde::Deserialize;
 use serde_json::{Value, json};
+use wire::{Tls, member};
 
 use crate::cluster::{Pod, PodInfo};
 use crate::filters::{Plugin, Rejection};
-pub(crate) use preemption::vet;
-use wire::{Tls, member};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// Extenders give up to 10, plugins up to 100.
@@ -79,14 +81,14 @@ impl Extender {
     }
 
     /// Binds the pod in the scheduler's place.
-    pub async fn bind(&self, pod: &PodInfo, node: &str) -> Result<(), String> {
+    pub async fn bind(&self, pod: &PodInfo, node: &str) -> Result<(), Error> {
         let arguments = json!({
             "PodName": &*pod.key.name, "PodNamespace": &*pod.key.namespace, "PodUID": pod.uid(), "Node": node,
         });
         let response = self.ask(&self.bind_verb, &arguments).await?;
         match member(&response, "Error").as_str() {
             None | Some("") => Ok(()),
-            Some(why) => Err(why.to_owned()),
+            Some(why) => Err(Error::Reported(why.to_owned())),
         }
     }
 
@@ -100,7 +102,7 @@ impl Extender {
         json!({"Pod": pod, "Nodes": {"metadata": {}, "items": items}, "NodeNames": null})
     }
 
-    async fn prioritize(&self, pod: &Value, choices: &mut [Choice]) -> Result<(), String> {
+    async fn prioritize(&self, pod: &Value, choices: &mut [Choice]) -> Result<(), Error> {
         let response = self.ask(&self.prioritize_verb, &self.arguments(pod, choices)).await?;
         for one in response.as_array().into_iter().flatten() {
             let (host, score) = (member(one, "Host").as_str(), member(one, "Score").as_i64().unwrap_or_default());
@@ -112,23 +114,24 @@ impl Extender {
     }
 
     /// The error, unless the configuration says to go on without this extender.
-    fn excuse(&self, pod: &PodInfo, error: String) -> Result<(), String> {
+    fn excuse(&self, pod: &PodInfo, error: Error) -> Result<(), Error> {
         if !self.ignorable {
             return Err(error);
         }
-        tracing::warn!(pod = %pod.key, error, "skipping an ignorable extender that failed");
+        tracing::warn!(pod = %pod.key, %error, "skipping an ignorable extender that failed");
         Ok(())
     }
 
-    async fn ask(&self, verb: &str, arguments: &Value) -> Result<Value, String> {
+    async fn ask(&self, verb: &str, arguments: &Value) -> Result<Value, Error> {
         let url = format!("{}/{verb}", self.url_prefix.trim_end_matches('/'));
         let timeout = durations::parse(&self.http_timeout).ok().filter(|it| !it.is_zero()).unwrap_or(TIMEOUT);
         let asking = wire::post(&url, &self.tls_config, self.enable_https, arguments);
         let response =
             tokio::time::timeout(timeout, asking).await.unwrap_or_else(|_| Err("the request timed out".into()));
-        match response.map_err(|error| format!("Post {url:?}: {error}"))? {
-            (200, body) => serde_json::from_slice(&body).map_err(|error| format!("Post {url:?}: {error}")),
-            (code, _) => Err(format!("failed {verb} with extender at URL {url}, code {code}")),
+        let failed = |cause| Error::Post { url: url.clone(), cause };
+        match response.map_err(failed)? {
+            (200, body) => serde_json::from_slice(&body).map_err(|error| failed(error.into())),
+            (code, _) => Err(Error::Status { verb: verb.to_owned(), url, code }),
         }
     }
 }
@@ -157,7 +160,7 @@ pub async fn advise(
     pod: &PodInfo,
     object: &Value,
     mut choices: Vec<Choice>,
-) -> Result<Advice, String> {
+) -> Result<Advice, Error> {
     let mut advice = Advice::default();
     let concerned = || extenders.iter().filter(|extender| extender.is_concerned(pod));
     for extender in concerned().filter(|extender| !extender.filter_verb.is_empty()) {
@@ -173,7 +176,7 @@ pub async fn advise(
         if choices.len() > 1
             && let Err(error) = extender.prioritize(object, &mut choices).await
         {
-            tracing::warn!(pod = %pod.key, error, "an extender returned no scores");
+            tracing::warn!(pod = %pod.key, %error, "an extender returned no scores");
         }
     }
     advice.choices = choices.into_iter().map(|(node, score)| (name(&node).to_owned(), score)).collect();
@@ -181,8 +184,8 @@ pub async fn advise(
 }
 
 /// The pod as the API has it: extenders may want to see what this scheduler does not keep.
-pub(crate) async fn whole(client: &Client, pod: &PodInfo) -> Result<Value, String> {
-    client.dynamic(&Pod::resource(), &pod.key.namespace).get(&pod.key.name).await.map_err(|error| error.to_string())
+pub(crate) async fn whole(client: &Client, pod: &PodInfo) -> Result<Value, Error> {
+    client.dynamic(&Pod::resource(), &pod.key.namespace).get(&pod.key.name).await.map_err(Error::Api)
 }
 
 /// Also for what this scheduler does not count.
@@ -198,9 +201,9 @@ fn name(node: &Node) -> &str {
     node.metadata.name.as_deref().unwrap_or_default()
 }
 
-fn filter(response: &Value, choices: &mut Vec<Choice>, advice: &mut Advice) -> Result<(), String> {
+fn filter(response: &Value, choices: &mut Vec<Choice>, advice: &mut Advice) -> Result<(), Error> {
     if let Some(why) = member(response, "Error").as_str().filter(|why| !why.is_empty()) {
-        return Err(why.to_owned());
+        return Err(Error::Reported(why.to_owned()));
     }
     let names = member(response, "NodeNames").as_array();
     let nodes = member(member(response, "Nodes"), "items").as_array();
@@ -223,9 +226,10 @@ fn filter(response: &Value, choices: &mut Vec<Choice>, advice: &mut Advice) -> R
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _};
+
     use super::*;
     use crate::testing::{node, pod};
-    use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _};
 
     /// Responds to each request in turn, and says what was asked.
     async fn server(responses: Vec<Value>) -> (u16, tokio::task::JoinHandle<Vec<String>>) {

@@ -4,7 +4,7 @@ use keelson_client::Client;
 use serde_json::{Map, Value, json};
 
 use super::wire::member;
-use super::{Extender, whole};
+use super::{Error, Extender, whole};
 use crate::cluster::PodInfo;
 use crate::preempt::Offer;
 
@@ -15,7 +15,7 @@ pub(crate) async fn vet(
     pod: &PodInfo,
     object: &Value,
     mut offers: Vec<Offer>,
-) -> Result<Vec<Offer>, String> {
+) -> Result<Vec<Offer>, Error> {
     for extender in extenders.iter().filter(|extender| extender.preempts() && extender.is_concerned(pod)) {
         if offers.is_empty() {
             break;
@@ -33,7 +33,7 @@ pub(crate) async fn vet(
 }
 
 /// One that has a cache of its own gets uids, and any other whole pods.
-async fn arguments(extender: &Extender, client: &Client, pod: &Value, offers: &[Offer]) -> Result<Value, String> {
+async fn arguments(extender: &Extender, client: &Client, pod: &Value, offers: &[Offer]) -> Result<Value, Error> {
     let mut nodes = Map::new();
     for offer in offers {
         let mut pods = Vec::new();
@@ -50,18 +50,17 @@ async fn arguments(extender: &Extender, client: &Client, pod: &Value, offers: &[
     Ok(json!({"Pod": pod, list: nodes}))
 }
 
-fn revised(extender: &Extender, response: &Value, offers: &[Offer]) -> Result<Vec<Offer>, String> {
+fn revised(extender: &Extender, response: &Value, offers: &[Offer]) -> Result<Vec<Offer>, Error> {
     let mut left = Vec::new();
     for offer in offers {
         let node = &offer.candidate.node;
         let Some(said) = member(response, "NodeNameToMetaVictims").get(node) else { continue };
         let resident = |victim: &Value| {
             let uid = member(victim, "UID").as_str().unwrap_or_default();
-            offer.residents.iter().find(|pod| pod.uid() == uid).cloned().ok_or_else(|| {
-                format!(
-                    "extender: {} claims to preempt pod (UID: {uid}) on node: {node}, but the pod is not found on that node",
-                    extender.url_prefix
-                )
+            offer.residents.iter().find(|pod| pod.uid() == uid).cloned().ok_or_else(|| Error::UnknownVictim {
+                extender: extender.url_prefix.clone(),
+                uid: uid.to_owned(),
+                node: node.clone(),
             })
         };
         let mut offer = offer.clone();
@@ -69,7 +68,7 @@ fn revised(extender: &Extender, response: &Value, offers: &[Offer]) -> Result<Ve
             member(said, "Pods").as_array().into_iter().flatten().map(resident).collect::<Result<_, _>>()?;
         offer.violations = member(said, "NumPDBViolations").as_u64().unwrap_or_default() as usize;
         if offer.candidate.victims.is_empty() {
-            return Err(format!("expected at least one victim pod on node {node:?}"));
+            return Err(Error::NoVictims { node: node.clone() });
         }
         left.push(offer);
     }

@@ -96,7 +96,7 @@ pub(super) fn prepare(cluster: &ClusterState, pod: &PodInfo) -> Result<Prepared,
         }
         let class = class_of_claim(claim).and_then(|class| cluster.storage.class(class));
         if volume_name(claim).is_some() || !class.is_some_and(|class| waits_for_consumer(class)) {
-            return refuse("pod has unbound immediate PersistentVolumeClaims".to_owned());
+            return refuse(keelson_questions::scheduler::UNBOUND_CLAIMS.to_owned());
         }
         let has_source =
             claim.spec.as_ref().is_some_and(|spec| spec.data_source.is_some() || spec.data_source_ref.is_some());

@@ -81,13 +81,15 @@ impl Scheduler {
         &mut self,
         pod: Arc<PodInfo>,
         attempts: u32,
-        asking: impl Future<Output = Result<Reply, String>> + Send + 'static,
+        asking: impl Future<Output = Result<Reply, crate::extenders::Error>> + Send + 'static,
     ) {
         self.line.is_asking = true;
         let news = self.turns.news.clone();
         keelson_process::spawn(async move {
             // All other pods of extenders wait for this message.
-            let response = keelson_process::supervision::caught("extender-call", asking).await.flatten();
+            let response = keelson_process::supervision::caught("extender-call", asking)
+                .await
+                .and_then(|reply| reply.map_err(|error| error.to_string()));
             // A closed channel means that the process ends.
             let _ = news.send(Message::Responded { pod, attempts, response });
         });

@@ -11,6 +11,7 @@ use apiserver_registry::user::User;
 use apiserver_storage::Store;
 use arc_swap::ArcSwapOption;
 use keelson_grpc::etcdserverpb::RangeRequest;
+use keelson_objects::status::REVOKED;
 use keelson_process::identity::revocation::{Entry, STORE_KEY};
 use tokio::sync::{Mutex, watch};
 
@@ -113,9 +114,7 @@ impl Revocations {
             return Err(Failure::needing_repair(DAMAGED));
         }
         match self.is_revoked(certificate) {
-            true => {
-                Err(Failure::new(format!("the client certificate of {:?} has been revoked", certificate.user.name)))
-            }
+            true => Err(Failure::new(format!("the client certificate of {:?} {REVOKED}", certificate.user.name))),
             false => Ok(certificate.user.clone()),
         }
     }

@@ -62,7 +62,8 @@ impl TokenWebhook {
     async fn review(&self, body: String) -> Result<Reviewed, Failure> {
         let permit = tokio::time::timeout(QUEUE_TIMEOUT, self.in_flight.acquire()).await;
         let _permit = permit.map_err(|_| Failure::temporary("too many tokens wait for the authentication webhook"))?;
-        let response = self.webhook.post(body.into(), TIMEOUT).await.map_err(Failure::new)?;
+        let response =
+            self.webhook.post(body.into(), TIMEOUT).await.map_err(|error| Failure::new(error.to_string()))?;
         let review: Value = serde_json::from_slice(&response)
             .map_err(|error| Failure::new(format!("the authentication webhook's response is not JSON: {error}")))?;
         parse_status(review.sub("status")).map_err(Failure::new)

@@ -12,7 +12,7 @@ mod webhook;
 
 use std::sync::Arc;
 
-use apiserver_outbound::{Access, Client};
+use apiserver_outbound::{Access, Client, Error};
 use keelson_process::identity::TlsMaterial;
 pub use pods::is_proxyable;
 pub use services::{endpoint_of_service, pod_of_service};
@@ -26,6 +26,6 @@ pub fn client(
     access: &Access,
     own: Option<&TlsMaterial>,
     peer: Option<&str>,
-) -> Result<Client, String> {
+) -> Result<Client, Error> {
     cluster.0.shared().clients.get(Arc::new(pods::Dialer(Arc::downgrade(&cluster.0))), access, own, peer)
 }

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use apiserver_outbound::{Access, Client, Destination, body};
+use apiserver_outbound::{Access, Client, Destination, Error, body};
 use apiserver_registry::user::User;
 use http::Method;
 use http_body_util::{BodyExt as _, Limited};
@@ -23,16 +23,22 @@ pub fn is_server(user: &User) -> bool {
     user.name == SERVER.0 && user.in_group(SERVER.1)
 }
 
-fn client(cluster: &Cluster, host: &str, peer: Option<&str>) -> Result<Client, String> {
+fn client(cluster: &Cluster, host: &str, peer: Option<&str>) -> Result<Client, Error> {
     let lacking = "this API server has no certificate for node agents (--kubelet-client-certificate)";
-    let own = cluster.settings().node_client.as_ref().ok_or(lacking)?.load().map_err(|error| error.to_string())?;
+    let own = cluster
+        .settings()
+        .node_client
+        .as_ref()
+        .ok_or_else(|| Error::configuration(lacking))?
+        .load()
+        .map_err(Error::configuration)?;
     let access = Access { server_name: host.to_owned(), trust: Trust { ca: own.ca.clone(), anybody: false } };
     super::client(cluster, &access, Some(&own), peer)
 }
 
 /// A node reports its own address and port. If the CA of nodes also vouches for the API server and the store, they must not be
 /// reached in its place, with this server's certificate (CVE-2022-3294).
-pub fn agent_client(cluster: &Cluster, node: &str, host: &str) -> Result<Client, String> {
+pub fn agent_client(cluster: &Cluster, node: &str, host: &str) -> Result<Client, Error> {
     let settings = cluster.settings();
     let shares_ca = settings.node_client.as_ref().is_some_and(|files| files.ca == settings.trusted.clients);
     client(cluster, host, shares_ca.then(|| format!("{}{node}", User::NODE)).as_deref())

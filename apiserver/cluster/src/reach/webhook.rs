@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use apiserver_outbound::{Access, Destination, MAX_RESPONSE_BYTES, body, complaint, in_words, receive};
+use apiserver_outbound::{Access, Destination, Error, MAX_RESPONSE_BYTES, body, receive};
 use apiserver_validation::fields::Fields;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -42,10 +42,7 @@ impl Webhook {
         Webhook { access: Access { server_name: address.host.clone(), trust: Trust { ca, anybody: false } }, address }
     }
 
-    /// The body of its response.
-    ///
-    /// # Errors
-    /// Why there is none, in the words of upstream's client.
+    /// Returns the body of the response.
     #[keelson_process::boxed]
     pub async fn post(
         &self,
@@ -53,13 +50,15 @@ impl Webhook {
         user_agent: &str,
         review: Vec<u8>,
         timeout: Duration,
-    ) -> Result<Bytes, String> {
+    ) -> Result<Bytes, Error> {
         let path = format!("{}?timeout={}s", self.address.path, timeout.as_secs_f64().ceil());
         let response = tokio::time::timeout(timeout, self.exchange(cluster, &path, user_agent, review)).await;
-        match response.unwrap_or_else(|_| Err("context deadline exceeded".to_owned())) {
+        match response.unwrap_or(Err(Error::TimedOut)) {
             Ok((200..=206, response)) => Ok(response),
-            Ok((code, page)) => Err(complaint(code, &page)),
-            Err(why) => Err(format!(r#"Post "https://{}{path}": {why}"#, self.address.authority)),
+            Ok((code, body)) => Err(Error::Status { code, body }),
+            Err(cause) => {
+                Err(Error::Post { url: format!("https://{}{path}", self.address.authority), cause: cause.into() })
+            }
         }
     }
 
@@ -69,17 +68,16 @@ impl Webhook {
         path: &str,
         user_agent: &str,
         review: Vec<u8>,
-    ) -> Result<(u16, Bytes), String> {
+    ) -> Result<(u16, Bytes), Error> {
         let client = super::client(cluster, &self.access, None, None)?;
-        let destination = self.address.destination(cluster).await.map_err(|error| error.to_string())?;
-        let request = Request::post(destination.uri(path).map_err(|error| error.to_string())?)
+        let destination = self.address.destination(cluster).await?;
+        let request = Request::post(destination.uri(path)?)
             .header(header::HOST, &self.address.authority)
             .header(header::CONTENT_TYPE, "application/json")
             .header(header::ACCEPT, "application/json, */*")
             .header(header::USER_AGENT, user_agent)
-            .body(body(review))
-            .map_err(|error| error.to_string())?;
-        let response = client.send(request).await.map_err(|error| in_words(&error))?;
+            .body(body(review))?;
+        let response = client.send(request).await?;
         receive(response).await
     }
 

@@ -11,8 +11,6 @@ use super::rule::{Reason, Rule};
 use super::{Node, Rules, compile};
 
 const EXHAUSTED: &str = "running out of cost budget, no further validation rules will be run";
-/// What the error of a run that cost too much begins with.
-const TOO_COSTLY: &str = "operation cancelled: actual cost limit exceeded";
 /// Longer messages are not told.
 const MAX_MESSAGE_LENGTH: usize = 5 << 10;
 
@@ -144,13 +142,13 @@ impl Evaluator {
                 Ok(Value::Bool(true)) => continue,
                 Ok(_) => {}
                 Err(why) => {
-                    let (why, name) = (why.to_string(), rule.name());
-                    if why.starts_with(TOO_COSTLY) {
+                    let name = rule.name();
+                    if why == keelson_cel::Error::CostLimit {
                         return self.end(failed(format!(
                             "'{why}': no further validation rules will be run due to call cost exceeds limit for rule: {name}"
                         )));
                     }
-                    self.verdict.errors.push(failed(if why.starts_with("no such overload") {
+                    self.verdict.errors.push(failed(if why == keelson_cel::Error::NoOverload {
                         format!(
                             "'{why}': call arguments did not match a supported operator, function or macro signature for rule: \
                              {name}"
@@ -194,7 +192,7 @@ impl Evaluator {
             let left = self.budget.checked_sub(outcome.cost);
             self.budget = left.ok_or_else(|| format!("messageExpression evaluation failed due to {EXHAUSTED}"))?;
             match outcome.result {
-                Err(why) if why.to_string().starts_with(TOO_COSTLY) => {
+                Err(keelson_cel::Error::CostLimit) => {
                     return Err(format!(
                         "no further validation rules will be run due to call cost exceeds limit for messageExpression: {:?}",
                         rule.message_text

@@ -53,26 +53,28 @@ impl Question {
     }
 
     /// The response as it begins, or why there is none.
-    pub(super) async fn send(&self, cluster: &Cluster, remote: &Remote) -> Result<Response<Incoming>, String> {
+    pub(super) async fn send(
+        &self,
+        cluster: &Cluster,
+        remote: &Remote,
+    ) -> Result<Response<Incoming>, apiserver_outbound::Error> {
         let destination =
             apiserver_cluster::reach::endpoint_of_service(cluster, &remote.namespace, &remote.service, remote.port)
                 .await;
-        let uri = destination.map_err(|error| error.to_string())?.uri(&self.url[url::Position::BeforePath..]);
+        let uri = destination?.uri(&self.url[url::Position::BeforePath..]);
         let content_type = if self.body.content_type.is_empty() { "application/json" } else { &self.body.content_type };
         let mut request = Request::builder()
             .method(&self.method)
-            .uri(uri.map_err(|error| error.to_string())?)
+            .uri(uri?)
             .header(header::HOST, remote.host())
             .header(header::ACCEPT, "application/json")
             .header(header::CONTENT_TYPE, content_type);
         for (name, value) in identity::headers(&self.user) {
             request = request.header(name, value);
         }
-        let request =
-            request.body(apiserver_outbound::body(self.body.bytes.clone())).map_err(|error| error.to_string())?;
+        let request = request.body(apiserver_outbound::body(self.body.bytes.clone()))?;
         let client = remote.client(cluster)?;
-        let response = tokio::time::timeout(self.timeout, client.send(request)).await;
-        response.map_err(|_| "context deadline exceeded")?.map_err(|error| apiserver_outbound::in_words(&error))
+        Ok(tokio::time::timeout(self.timeout, client.send(request)).await??)
     }
 
     /// The beginning of a good response. Any other is an error.

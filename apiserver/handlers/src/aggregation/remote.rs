@@ -75,9 +75,14 @@ impl Remote {
     }
 
     /// A client that shows who this server is, so that the other believes what it says of users.
-    pub fn client(&self, cluster: &Cluster) -> Result<Client, String> {
+    pub fn client(&self, cluster: &Cluster) -> Result<Client, apiserver_outbound::Error> {
         let own = cluster.settings().proxy_client.as_ref().map(TlsFiles::load).transpose();
-        apiserver_cluster::reach::client(cluster, &self.access, own.map_err(|error| error.to_string())?.as_ref(), None)
+        apiserver_cluster::reach::client(
+            cluster,
+            &self.access,
+            own.map_err(apiserver_outbound::Error::configuration)?.as_ref(),
+            None,
+        )
     }
 }
 

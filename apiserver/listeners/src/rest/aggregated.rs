@@ -32,7 +32,7 @@ pub(crate) async fn pass(cluster: &Cluster, remote: &Remote, user: &User, head: 
     };
     let client = match remote.client(cluster) {
         Ok(client) => client,
-        Err(why) => return text(StatusCode::INTERNAL_SERVER_ERROR, &why),
+        Err(why) => return text(StatusCode::INTERNAL_SERVER_ERROR, &why.to_string()),
     };
     let path = head.uri.path_and_query().map_or(head.path(), |path| path.as_str()).to_owned();
     let headers = aggregation::headers(user);

@@ -99,7 +99,11 @@ impl ByWebhook {
         let request = json!({ "uid": uid, "desiredAPIVersion": api_version, "objects": objects });
         let mut review = json!({ "kind": "ConversionReview", "apiVersion": self.review });
         review["request"] = request;
-        let reply = self.webhook.post(&cluster, USER_AGENT, review.to_string().into(), TIMEOUT).await?;
+        let reply = self
+            .webhook
+            .post(&cluster, USER_AGENT, review.to_string().into(), TIMEOUT)
+            .await
+            .map_err(|error| error.to_string())?;
         let mut reply =
             Webhook::parse(&reply).map_err(|error| format!("couldn't get version/kind; json parse error: {error}"))?;
         // Of v1beta1 upstream never asked that the response says what it is and to which question.

@@ -32,7 +32,7 @@ impl Store {
     }
 
     /// Fails while a KMS plugin does.
-    pub fn encryption_health(&self) -> Result<(), String> {
+    pub fn encryption_health(&self) -> Result<(), super::Error> {
         self.encryption.rules().map_or(Ok(()), |rules| rules.health())
     }
 
@@ -76,16 +76,29 @@ impl Store {
     }
 }
 
+/// How this server's providers differ from those of another.
+#[derive(Debug, thiserror::Error)]
+pub enum Mismatch {
+    #[error("this server cannot read it: {0}")]
+    Unreadable(super::Error),
+    #[error("it is encrypted, and this server would write Secrets in plain")]
+    WouldWritePlain,
+    #[error("if it writes a Secret, {0}")]
+    InItsSecrets(Box<Mismatch>),
+    #[error("it could not read the Secrets that this server would write")]
+    InOwnSecrets,
+}
+
 fn is_encrypted(stored: &[u8]) -> bool {
     stored.starts_with(ENCRYPTED.as_bytes())
 }
 
 /// AES-CBC is not authenticated, and takes one wrong key in 256 for the right one.
-async fn read(providers: &Providers, key: &[u8], stored: &Bytes) -> Result<bool, String> {
+async fn read(providers: &Providers, key: &[u8], stored: &Bytes) -> Result<bool, super::Error> {
     let decrypted = providers.decrypt(key, stored).await?;
     match !is_encrypted(stored) || serde_json::from_slice::<serde::de::IgnoredAny>(&decrypted.value).is_ok() {
         true => Ok(decrypted.is_stale),
-        false => Err("its key of that name is another one".to_owned()),
+        false => Err(super::Error::Garbled),
     }
 }
 
@@ -108,10 +121,10 @@ impl SecretProviders {
     }
 
     /// Fails if this server cannot read a value that another has written, or would write in plain what that has encrypted.
-    pub async fn can_follow(&self, key: &[u8], stored: &Bytes) -> Result<(), String> {
-        read(&self.0, key, stored).await.map_err(|why| format!("this server cannot read it: {why}"))?;
+    pub async fn can_follow(&self, key: &[u8], stored: &Bytes) -> Result<(), Mismatch> {
+        read(&self.0, key, stored).await.map_err(Mismatch::Unreadable)?;
         match is_encrypted(stored) && !self.0.encrypts() {
-            true => Err("it is encrypted, and this server would write Secrets in plain".to_owned()),
+            true => Err(Mismatch::WouldWritePlain),
             false => Ok(()),
         }
     }
@@ -122,15 +135,15 @@ impl SecretProviders {
     }
 
     /// Fails unless this server and the one that has published the samples can read what the other writes.
-    pub async fn agrees_with(&self, samples: &[Bytes]) -> Result<(), String> {
+    pub async fn agrees_with(&self, samples: &[Bytes]) -> Result<(), Mismatch> {
         let Some(written) = samples.first() else { return Ok(()) };
-        self.can_follow(SAMPLE_KEY, written).await.map_err(|why| format!("if it writes a Secret, {why}"))?;
+        self.can_follow(SAMPLE_KEY, written).await.map_err(|why| Mismatch::InItsSecrets(why.into()))?;
         for sample in samples {
             if self.writes_like(SAMPLE_KEY, sample).await {
                 return Ok(());
             }
         }
-        Err("it could not read the Secrets that this server would write".to_owned())
+        Err(Mismatch::InOwnSecrets)
     }
 }
 
@@ -170,7 +183,10 @@ mod tests {
             ] {
                 let samples = providers(other, algorithm).samples(&[]).await.expect("no plugin");
                 assert_eq!(providers(other, algorithm).samples(&samples).await.as_ref(), Some(&samples));
-                let said = providers(own, algorithm).agrees_with(&samples).await.err().unwrap_or("agrees".to_owned());
+                let said = providers(own, algorithm)
+                    .agrees_with(&samples)
+                    .await
+                    .map_or_else(|error| error.to_string(), |()| "agrees".to_owned());
                 assert!(said.contains(expected), "{own} beside {other}: {said}");
             }
         }

@@ -30,7 +30,11 @@ impl Check {
     pub async fn value(&self, key: &[u8], stored: Bytes) -> Finding {
         let plain = match self.0.providers(key) {
             Some(_) if stored.starts_with(KMS) && self.0.health().is_err() => return Finding::Unchecked,
-            Some(providers) => providers.decrypt(key, &stored).await.map(|decrypted| decrypted.value),
+            Some(providers) => providers
+                .decrypt(key, &stored)
+                .await
+                .map(|decrypted| decrypted.value)
+                .map_err(|error| error.to_string()),
             None => undecryptable(&stored).map(str::to_owned).map_or(Ok(stored), Err),
         };
         plain.map_or_else(Finding::Unreadable, Finding::Readable)

@@ -7,6 +7,7 @@ pub mod agreement;
 pub mod check;
 mod ciphers;
 mod configuration;
+mod error;
 pub mod flags;
 mod kms;
 mod providers;
@@ -17,11 +18,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use configuration::Configuration;
+pub use error::Error;
 use keelson_process::Process;
 use keelson_process::health::HealthCheck;
-use prometheus_client::metrics::{family::Family, gauge::Gauge};
-
-use configuration::Configuration;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
 pub(crate) use providers::ENCRYPTED;
 pub(crate) use rules::Rules;
 pub use rules::StoredResource;
@@ -93,7 +95,7 @@ impl Controller {
         let Some(configuration) = changed else { return Ok(()) };
         let rules = Arc::new(Rules::new(&configuration, &self.resources));
         rules.start_plugins().await;
-        rules.health()?;
+        rules.health().map_err(|error| error.to_string())?;
         let previous = self.rules.swap(rules);
         // Whoever sees the new hash may drop the old key, so no write under it may still be on its way.
         while Arc::strong_count(&previous) > 1 {
@@ -113,7 +115,7 @@ impl Controller {
     fn report_health(&self) {
         match self.rules.load().health() {
             Ok(()) => self.health.set_ok(),
-            Err(reason) => self.health.set_failed(reason),
+            Err(reason) => self.health.set_failed(reason.to_string()),
         }
     }
 }

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use super::ciphers::Algorithm;
 use super::configuration::ProviderConfig;
 use super::kms::Kms;
+use crate::encryption::Error;
 
 /// How every encrypted value begins, and no object does.
 pub(crate) const ENCRYPTED: &str = "k8s:enc:";
@@ -46,14 +47,14 @@ impl Provider {
     }
 
     /// None: the value is not this provider's.
-    async fn decrypt(&self, key: &[u8], stored: &Bytes) -> Option<Result<Decrypted, String>> {
+    async fn decrypt(&self, key: &[u8], stored: &Bytes) -> Option<Result<Decrypted, Error>> {
         Some(match self {
             Provider::Identity if stored.starts_with(ENCRYPTED.as_bytes()) => return None,
             Provider::Identity => Ok(Decrypted { value: stored.clone(), is_stale: false }),
             Provider::Key { prefix, algorithm, secret } => {
                 match algorithm.decrypt(secret, key, stored.strip_prefix(prefix.as_bytes())?) {
                     Ok(value) => Ok(Decrypted { value: value.into(), is_stale: false }),
-                    Err(_) => Err(format!("the key for {prefix:?} is another one, or the value is damaged")),
+                    Err(_) => Err(Error::WrongKey { prefix: prefix.clone() }),
                 }
             }
             Provider::Kms { prefix, kms } => {
@@ -70,13 +71,13 @@ impl Providers {
     }
 
     /// Waits for nobody: a KMS plugin is called ahead of the writes.
-    pub fn encrypt(&self, key: &[u8], plain: &Bytes) -> Result<Bytes, String> {
+    pub fn encrypt(&self, key: &[u8], plain: &Bytes) -> Result<Bytes, Error> {
         let mut stored = Vec::new();
         match &*self.0[0] {
             Provider::Identity => return Ok(plain.clone()),
             Provider::Key { prefix, algorithm, secret } => {
                 stored.extend_from_slice(prefix.as_bytes());
-                algorithm.encrypt(secret, key, plain, &mut stored).map_err(|_| "the cipher failed")?;
+                algorithm.encrypt(secret, key, plain, &mut stored).map_err(|_| Error::Cipher)?;
             }
             Provider::Kms { prefix, kms } => {
                 stored.extend_from_slice(prefix.as_bytes());
@@ -86,7 +87,7 @@ impl Providers {
         Ok(stored.into())
     }
 
-    pub async fn decrypt(&self, key: &[u8], stored: &Bytes) -> Result<Decrypted, String> {
+    pub async fn decrypt(&self, key: &[u8], stored: &Bytes) -> Result<Decrypted, Error> {
         let mut failure = None;
         for (index, provider) in self.0.iter().enumerate() {
             match provider.decrypt(key, stored).await {
@@ -102,12 +103,11 @@ impl Providers {
     }
 }
 
-fn no_matching_prefix(stored: &[u8]) -> String {
+fn no_matching_prefix(stored: &[u8]) -> Error {
     if !stored.starts_with(ENCRYPTED.as_bytes()) {
-        return "no matching prefix found: the value is not encrypted, and the providers do not include identity"
-            .into();
+        return Error::NotEncrypted;
     }
     let parts = stored[..stored.len().min(SHOWN_BYTES)].split_inclusive(|byte| *byte == b':');
     let prefix: Vec<u8> = parts.take(5).flatten().copied().collect();
-    format!("no matching prefix found: no provider has the key for {:?}", String::from_utf8_lossy(&prefix))
+    Error::UnknownKey { prefix: String::from_utf8_lossy(&prefix).into_owned() }
 }

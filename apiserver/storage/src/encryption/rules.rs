@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::configuration::{Configuration, Pattern};
 use super::kms::Kms;
 use super::providers::{Provider, Providers};
+use crate::encryption::Error;
 
 const ROOT: &str = "/registry/";
 
@@ -64,7 +65,7 @@ impl Rules {
         futures::future::join_all(self.plugins.iter().map(Kms::start)).await;
     }
 
-    pub(super) fn health(&self) -> Result<(), String> {
+    pub(super) fn health(&self) -> Result<(), Error> {
         self.plugins.iter().try_for_each(|plugin| plugin.health())
     }
 }

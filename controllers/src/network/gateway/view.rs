@@ -80,7 +80,11 @@ impl View {
     pub fn port_problem(&self, port: ListenerPort) -> Option<Problem> {
         let (node, why) = self.offers.iter().find_map(|offer| Some((&offer.node, offer.ports.get(&port)?)))?;
         // The Node's annotation names the rival, which may be another tenant's.
-        let why = if why.starts_with("it is left to") { "it is left to a Service or to a pod's hostPort" } else { why };
+        let why = if why.starts_with(keelson_routing::published::LEFT_TO) {
+            "it is left to a Service or to a pod's hostPort"
+        } else {
+            why
+        };
         (!self.is_open(port))
             .then(|| Problem::new("PortUnavailable", format!("No node has opened port {}. On {node}: {why}", port.1)))
     }

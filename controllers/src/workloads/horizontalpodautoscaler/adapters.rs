@@ -72,7 +72,7 @@ impl Metric<'_> {
                     return Err("no metrics returned from custom metrics API".to_owned());
                 }
                 Ok(list) => return Ok(list.items),
-                Err(error) if error.to_string() == "the server could not find the requested resource" => {}
+                Err(error) if error.is_no_such_resource() => {}
                 Err(error) => why = error.to_string(),
             }
         }

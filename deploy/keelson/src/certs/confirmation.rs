@@ -126,7 +126,7 @@ async fn expect_rejection(canary: &ClientOptions, server: SocketAddr) -> Result<
     let client = Client::new(options).map_err(|error| error.to_string())?;
     match timeout(REQUEST_TIMEOUT, client.all::<Namespace>().get("default")).await {
         Err(_) => Err("its API server does not respond".to_owned()),
-        Ok(Err(error)) if revoked::is_rejection(&error) => Ok(()),
+        Ok(Err(error)) if error.is_revoked() => Ok(()),
         Ok(Err(error)) if !error.is_forbidden() => Err(error.to_string()),
         Ok(_) => {
             Err("its API server goes by an earlier list: it is cut off from the store, or too old to revoke".to_owned())

@@ -218,7 +218,8 @@ fn problems_elsewhere(cluster: &Cluster, node: &Node) -> Vec<String> {
 fn disk_pressure(node: &Node) -> Option<String> {
     let mut conditions = node.status.as_ref()?.conditions.iter().flatten();
     let pressure = conditions.find(|condition| condition.type_ == "DiskPressure" && condition.status == "True")?;
-    let lacks_inodes = pressure.message.as_ref().is_some_and(|message| message.contains("inodes"));
+    let lacks_inodes =
+        pressure.message.as_ref().is_some_and(|message| message.ends_with(keelson_client::nodes::TOO_FEW_INODES));
     let resource = if lacks_inodes { "inodes" } else { "disk space" };
     Some(format!("Node {} is short of {resource}, and takes no new pods.", node.metadata.name.as_ref()?))
 }

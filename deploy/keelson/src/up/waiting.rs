@@ -129,7 +129,7 @@ fn late(layout: &Layout, what: &str, seconds: u64, details: &str) -> Error {
 
 fn lacks_only_a_network(node: &Node) -> bool {
     let message = ready_condition(node).and_then(|condition| condition.message.as_deref());
-    message.is_some_and(|message| message.starts_with("container runtime network not ready"))
+    message.is_some_and(|message| message.starts_with(keelson_client::nodes::NETWORK_NOT_READY))
 }
 
 /// Whether this agent, rather than one before it, was the last to report. Both times are of this machine's clock, in

@@ -46,11 +46,6 @@ pub async fn refuse(layout: &Layout, der: &[u8]) -> Result<()> {
     Err(Error::new(format!("the certificate of {name} has been revoked")).hint("join again with a new token"))
 }
 
-/// Whether an API server has rejected a call because the caller's certificate is revoked. All releases use these words.
-pub fn is_rejection(error: &keelson_client::Error) -> bool {
-    error.to_string().contains("has been revoked")
-}
-
 /// Edits the list by compare-and-swap. No API server may have read it yet when this returns.
 pub async fn change(layout: &Layout, edit: impl Fn(&mut Vec<Entry>) -> Result<()>) -> Result<()> {
     keep_copy(layout, &change_in(&Access::own(layout)?, edit).await?);

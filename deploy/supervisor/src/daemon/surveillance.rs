@@ -11,7 +11,7 @@ use keelson_machine::cluster::{Cluster, Layout, Mark, Network, REMOVED, Server, 
 use keelson_machine::pki::kubeconfig;
 use keelson_machine::processes::supervisor;
 use keelson_machine::{api, host};
-use keelson_membership::certs::{renewal, revoked};
+use keelson_membership::certs::renewal;
 use keelson_membership::{duplicate, incarnation};
 use keelson_objects::keys::SERVERS;
 use keelson_process::identity::incarnation::ANNOTATION;
@@ -64,7 +64,7 @@ async fn follow_cluster(layout: &Layout, cluster: &Cluster) {
             tracing::debug!(?learnt, "the servers stay as they are known");
         }
         let response = timeout(TIMEOUT, client.all::<Node>().get(&cluster.node_names()[0])).await;
-        let is_revoked = matches!(&response, Ok(Err(error)) if revoked::is_rejection(error));
+        let is_revoked = matches!(&response, Ok(Err(error)) if error.is_revoked());
         if is_revoked && !cluster.is_server() && Instant::now() >= next_inquiry {
             // A worker that was away at its removal cannot read its Node. It is told when it asks for a certificate.
             if let Err(error) = renewal::renew(layout, cluster, true).await {

@@ -88,7 +88,9 @@ async fn ailing_members_before(layout: &Layout, spec: &ProcessSpec) -> u32 {
     {
         members.retain(|member| member.peer_ur_ls.iter().any(|url| ailing.contains(url)));
         for report in access.reports_of(members).await {
-            if report.status.is_ok_and(|status| !status.errors.iter().any(|error| error.contains("no progress"))) {
+            if report.status.is_ok_and(|status| {
+                !status.errors.iter().any(|error| keelson_process::liveness::Stall::is_text_of_one(error))
+            }) {
                 ailing.retain(|url| !report.member.peer_ur_ls.contains(url));
             }
         }

@@ -5,7 +5,7 @@ use std::collections::{HashMap, HashSet};
 use std::io;
 
 use keelson_routing::forward::{ListenerPort, Transport};
-use keelson_routing::published::{AllPorts, OPEN};
+use keelson_routing::published::{AllPorts, LEFT_TO, OPEN};
 
 use super::Context;
 use super::sockets::Sockets;
@@ -62,7 +62,7 @@ impl Ports {
             let had_it = before.get(&port).is_some_and(|state| state == OPEN);
             let state = if let Some(rival) = rivals.get(&port).filter(|_| !had_it || has_other_controller) {
                 self.open.remove(&port);
-                format!("it is left to {rival}")
+                format!("{LEFT_TO} {rival}")
             } else if let Entry::Vacant(closed) = self.open.entry(port) {
                 match Open::new(context, sockets, port) {
                     Ok(listener) => {

@@ -25,6 +25,34 @@ use super::hooks::{self, Hook};
 /// The directory of the undo records. It is in the runtime directory, which a reboot empties together with the cgroups.
 const RECORDS: &str = "backups";
 
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error("another backup keeps its pods busy")]
+    Busy,
+    #[error("its node has no cgroup freezer")]
+    NoFreezer,
+    #[error("the node has not read pod {0} yet")]
+    UnknownPod(String),
+    /// The pod's annotations do not describe a hook.
+    #[error("{0}")]
+    InvalidHook(String),
+    #[error("the {title} failed: {failure}")]
+    HookFailed { title: String, failure: String },
+    #[error("cannot list a pod's volumes: {0}")]
+    Volumes(std::io::Error),
+    #[error("cannot {verb} {path}: {source}")]
+    Record { verb: &'static str, path: PathBuf, source: std::io::Error },
+    #[error(transparent)]
+    Runtime(#[from] nodeagent_runtime::Error),
+}
+
+/// The copier gets an error as its text.
+impl Serialize for Error {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}
+
 #[derive(Clone, Serialize, Deserialize)]
 struct Call {
     /// The hook's phase and pod, for messages.
@@ -35,7 +63,7 @@ struct Call {
 
 impl Call {
     /// Runs the hook. Returns false if it has failed and is allowed to.
-    async fn run(&self, runtime: &Runtime) -> Result<bool, String> {
+    async fn run(&self, runtime: &Runtime) -> Result<bool, Error> {
         let failure = match runtime.exec_sync(&self.container_id, &self.hook.command, self.hook.timeout).await {
             Ok(result) if result.exit_code == 0 => return Ok(true),
             Ok(result) => {
@@ -44,7 +72,7 @@ impl Call {
             Err(error) => error.to_string(),
         };
         tracing::warn!(hook = self.title, failure, "a backup's hook failed");
-        if self.hook.may_fail { Ok(false) } else { Err(format!("the {} failed: {failure}", self.title)) }
+        if self.hook.may_fail { Ok(false) } else { Err(Error::HookFailed { title: self.title.clone(), failure }) }
     }
 }
 
@@ -55,9 +83,9 @@ struct Undo {
 }
 
 impl Undo {
-    async fn finish(self, record: &Path, runtime: &Runtime) -> Result<(), String> {
+    async fn finish(self, record: &Path, runtime: &Runtime) -> Result<(), Error> {
         let calls = futures::future::join_all(self.post_hooks.iter().map(|call| call.run(runtime))).await;
-        Volatile.remove(record).map_err(|error| format!("cannot remove {}: {error}", record.display()))?;
+        Volatile.remove(record).map_err(|source| Error::Record { verb: "remove", path: record.to_owned(), source })?;
         calls.into_iter().try_for_each(|outcome| outcome.map(drop))
     }
 }
@@ -122,17 +150,16 @@ impl Interruption {
     }
 
     /// Acquires the permits to interrupt the pods and the NFS servers of these volumes.
-    pub async fn hold(&mut self, volumes: &[String], over: &CancellationToken) -> Result<(), String> {
-        let acquire = async { Ok::<_, String>((self.acquire(volumes).await?, self.acquire_servers(volumes).await)) };
+    pub async fn hold(&mut self, volumes: &[String], over: &CancellationToken) -> Result<(), Error> {
+        let acquire = async { Ok::<_, Error>((self.acquire(volumes).await?, self.acquire_servers(volumes).await)) };
         let acquired = over.run_until_cancelled(tokio::time::timeout(hooks::MAX_TIMEOUT, acquire)).await;
-        (self.sandboxes, self.servers) =
-            acquired.and_then(Result::ok).ok_or("another backup keeps its pods busy")??;
+        (self.sandboxes, self.servers) = acquired.and_then(Result::ok).ok_or(Error::Busy)??;
         Ok(())
     }
 
     /// Holds the pods and runs their pre hooks. Returns whether hooks have made all volumes consistent. They never do for a shared
     /// volume, whose pods may be anywhere.
-    pub async fn begin(&mut self, volumes: &[String], over: &CancellationToken) -> Result<bool, String> {
+    pub async fn begin(&mut self, volumes: &[String], over: &CancellationToken) -> Result<bool, Error> {
         self.hold(volumes, over).await?;
         let mut pre_hooks = Vec::new();
         let mut post_hooks = Vec::new();
@@ -149,14 +176,13 @@ impl Interruption {
         outcomes.into_iter().try_fold(has_hooks, |have_all_run, outcome| Ok(outcome? && have_all_run))
     }
 
-    async fn acquire(&self, volumes: &[String]) -> Result<Vec<(Sandbox, OwnedSemaphorePermit)>, String> {
-        let mut sandboxes = self.context.runtime.sandboxes().await.map_err(|error| error.to_string())?;
+    async fn acquire(&self, volumes: &[String]) -> Result<Vec<(Sandbox, OwnedSemaphorePermit)>, Error> {
+        let mut sandboxes = self.context.runtime.sandboxes().await?;
         // All backups acquire the permits in the same order, so that two of them cannot deadlock.
         sandboxes.sort_by(|one, other| one.id.cmp(&other.id));
         let mut acquired = Vec::new();
         for sandbox in sandboxes.into_iter().filter(|sandbox| sandbox.ready) {
-            let mounted =
-                links_of(&sandbox.directory).map_err(|error| format!("cannot list a pod's volumes: {error}"))?;
+            let mounted = links_of(&sandbox.directory).map_err(Error::Volumes)?;
             // The absolute path of a hand-made volume replaces the folder when it is joined.
             let mut paths = volumes.iter().flat_map(|name| [name.clone(), sized::relative_path(name)]);
             if paths.any(|path| mounted.contains(&self.folder.join(path))) {
@@ -180,12 +206,13 @@ impl Interruption {
     }
 
     /// Returns the pod's pre hook and post hook. A hook whose container does not run is left out.
-    async fn calls(&self, sandbox: &Sandbox) -> Result<[Option<Call>; 2], String> {
+    async fn calls(&self, sandbox: &Sandbox) -> Result<[Option<Call>; 2], Error> {
         let name = &sandbox.pod.name;
         let pod = self.pods.all().into_iter().find(|pod| spec::uid(pod) == sandbox.pod.uid);
-        let [pre, post] = hooks::of(pod.ok_or_else(|| format!("the node has not read pod {name} yet"))?.as_ref())?;
+        let [pre, post] =
+            hooks::of(pod.ok_or_else(|| Error::UnknownPod(name.clone()))?.as_ref()).map_err(Error::InvalidHook)?;
         let filter = ContainerFilter { pod_uid: Some(sandbox.pod.uid.clone()), ..ContainerFilter::default() };
-        let containers = self.context.runtime.containers(&filter).await.map_err(|error| error.to_string())?;
+        let containers = self.context.runtime.containers(&filter).await?;
         Ok([("pre", pre), ("post", post)].map(|(phase, hook)| {
             let hook = hook?;
             let container =
@@ -194,10 +221,9 @@ impl Interruption {
         }))
     }
 
-    pub fn pause(&mut self, longest: Duration) -> Result<Vec<Freezer>, String> {
+    pub fn pause(&mut self, longest: Duration) -> Result<Vec<Freezer>, Error> {
         let freezer = |(sandbox, _): &(Sandbox, _)| self.context.runtime.freezer(sandbox).map(Freezer::Cgroup);
-        self.undo.freezers =
-            self.sandboxes.iter().map(freezer).collect::<Option<_>>().ok_or("its node has no cgroup freezer")?;
+        self.undo.freezers = self.sandboxes.iter().map(freezer).collect::<Option<_>>().ok_or(Error::NoFreezer)?;
         self.undo.freezers.extend(self.servers.iter().map(|(freezer, _)| freezer.clone()));
         self.save()?;
         self.excuse_from_probes(longest);
@@ -210,7 +236,7 @@ impl Interruption {
     }
 
     /// Resumes the pods, runs their post hooks, and releases the permits. A second call does nothing.
-    pub async fn end(&mut self) -> Result<(), String> {
+    pub async fn end(&mut self) -> Result<(), Error> {
         thaw(&self.undo.freezers);
         if self.timer.take().is_some() {
             self.excuse_from_probes(Duration::ZERO);
@@ -227,11 +253,11 @@ impl Interruption {
         }
     }
 
-    fn save(&self) -> Result<(), String> {
+    fn save(&self) -> Result<(), Error> {
         let saved = || {
             Volatile.create_directory(self.record.parent().expect("it is in a directory"), 0o700)?;
             Volatile.write(&self.record, &serde_json::to_vec(&self.undo)?, 0o600)
         };
-        saved().map_err(|error| format!("cannot write {}: {error}", self.record.display()))
+        saved().map_err(|source| Error::Record { verb: "write", path: self.record.clone(), source })
     }
 }

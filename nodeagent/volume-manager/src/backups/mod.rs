@@ -44,7 +44,7 @@ pub fn start_copier(
         }
         let _ = copier.start_kill();
         if let Err(error) = interruption.end().await {
-            tracing::warn!(error, "cannot finish an interrupted backup");
+            tracing::warn!(%error, "cannot finish an interrupted backup");
         }
         let _ = copier.wait().await;
     });

@@ -24,6 +24,13 @@ pub struct Stall {
 }
 
 impl Stall {
+    const NO_PROGRESS: &str = "has made no progress";
+
+    /// Returns true if this is the text of a stall. The store's status carries its errors as text, as etcd's does.
+    pub fn is_text_of_one(error: &str) -> bool {
+        error.contains(Self::NO_PROGRESS)
+    }
+
     /// Returns true if the stall has lasted long enough to fail `/livez`.
     pub fn is_failure(&self) -> bool {
         self.duration >= FAIL_AFTER
@@ -32,7 +39,7 @@ impl Stall {
 
 impl std::fmt::Display for Stall {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(formatter, "{} has made no progress for {} s", self.what, self.duration.as_secs())
+        write!(formatter, "{} {} for {} s", self.what, Self::NO_PROGRESS, self.duration.as_secs())
     }
 }
 

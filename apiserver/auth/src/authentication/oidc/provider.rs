@@ -136,7 +136,7 @@ impl Provider {
         let document = async {
             let mut url = Url::parse(address).map_err(|error| error.to_string())?;
             for _ in 0..=MAX_REDIRECTS {
-                let response = self.send(&url).await?;
+                let response = self.send(&url).await.map_err(|error| error.to_string())?;
                 let location = response.headers().get(header::LOCATION).and_then(|value| value.to_str().ok());
                 if let Some(location) = location.filter(|_| response.status().is_redirection()) {
                     url = url.join(location).map_err(|error| error.to_string())?;
@@ -155,19 +155,19 @@ impl Provider {
     }
 
     /// Sends one HTTPS GET, trusting the issuer's CA.
-    async fn send(&self, url: &Url) -> Result<Response<Incoming>, String> {
+    async fn send(&self, url: &Url) -> Result<Response<Incoming>, apiserver_outbound::Error> {
         let ("https", Some(host), Some(port)) = (url.scheme(), url.host_str(), url.port_or_known_default()) else {
-            return Err("URL scheme must be https".to_owned());
+            return Err(apiserver_outbound::Error::configuration("URL scheme must be https"));
         };
         let host = without_brackets(host).to_owned();
         let trust = Trust { ca: self.issuer.certificate_authority.clone().into_bytes(), anybody: false };
         let client = Client::direct(&Access { server_name: host.clone(), trust }, None)?;
         let uri = Destination::Host { host, port }.uri(&url[Position::BeforePath..Position::AfterQuery]);
-        let request = Request::get(uri.map_err(|error| error.to_string())?)
+        let request = Request::get(uri?)
             .header(header::HOST, &url[Position::BeforeHost..Position::AfterPort])
             .header(header::ACCEPT, "application/json, */*")
             .header(header::USER_AGENT, "keelson-apiserver")
             .body(body(""));
-        client.send(request.map_err(|error| error.to_string())?).await.map_err(|error| in_words(&error))
+        Ok(client.send(request?).await?)
     }
 }

@@ -68,7 +68,9 @@ impl Webhook {
         if let Some(outcome) = self.responses.get(&key) {
             return Ok(outcome);
         }
-        let outcome = review::outcome(&self.server.post(request, self.settings.timeout).await?)?;
+        let outcome = review::outcome(
+            &self.server.post(request, self.settings.timeout).await.map_err(|error| error.to_string())?,
+        )?;
         let time = if outcome.is_allowed() { self.settings.authorized_ttl } else { self.settings.unauthorized_ttl };
         if !time.is_zero() {
             self.responses.insert(key, outcome.clone(), time.min(MAX_TTL));

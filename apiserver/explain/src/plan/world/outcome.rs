@@ -23,7 +23,9 @@ impl World<'_> {
                 (Some(Outcome::Placed { node, .. }), _) => {
                     (Type::PodStarts, self.shown(&node).to_owned(), String::new())
                 }
-                (Some(Outcome::Unfit(why)), _) if why.contains("unbound immediate") && has_new_claim() => {
+                (Some(Outcome::Unfit(why)), _)
+                    if why.contains(keelson_questions::scheduler::UNBOUND_CLAIMS) && has_new_claim() =>
+                {
                     (Type::Unforeseen, String::new(), "whether its new PersistentVolumeClaim gets a volume".to_owned())
                 }
                 (Some(Outcome::Unfit(why)), _) if self.view.may_list(NODES, "") => (Type::NoRoom, String::new(), why),

@@ -12,10 +12,11 @@ use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwapOption;
 use parking_lot::Mutex;
+use plugin::{Annotations, Plugin, WrappedKey};
 use prost::Message;
 
 use super::ciphers::{self, Algorithm};
-use plugin::{Annotations, Plugin, WrappedKey};
+use crate::encryption::Error;
 
 /// As upstream, because a plugin may call a service that charges for each request.
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
@@ -53,7 +54,7 @@ pub(super) struct Kms {
     plugin: Plugin,
     seed: ArcSwapOption<Seed>,
     cache: Mutex<HashMap<WrappedKey, Cached>>,
-    health: Mutex<Result<(), String>>,
+    health: Mutex<Result<(), Error>>,
 }
 
 /// What this server writes with.
@@ -65,7 +66,7 @@ struct Seed {
 
 enum Cached {
     Secret(Arc<[u8]>),
-    Failed { reason: String, retry_at: Instant },
+    Failed { reason: Error, retry_at: Instant },
 }
 
 impl Kms {
@@ -94,40 +95,41 @@ impl Kms {
         });
     }
 
-    pub fn health(&self) -> Result<(), String> {
+    pub fn health(&self) -> Result<(), Error> {
         self.health.lock().clone()
     }
 
     /// Returns the time until the next poll.
     async fn poll(&self) -> Duration {
-        let health = self.renew_seed().await.map_err(|why| format!("KMS provider {} is not healthy: {why}", self.name));
+        let health =
+            self.renew_seed().await.map_err(|cause| Error::Unhealthy { name: self.name.clone(), cause: cause.into() });
         let before = std::mem::replace(&mut *self.health.lock(), health.clone());
         match health {
             Ok(()) => return POLL_INTERVAL,
-            Err(error) if before.is_ok() => tracing::error!(error, "a KMS plugin fails"),
+            Err(error) if before.is_ok() => tracing::error!(%error, "a KMS plugin fails"),
             Err(_) => {}
         }
         UNHEALTHY_POLL_INTERVAL
     }
 
-    async fn renew_seed(&self) -> Result<(), String> {
+    async fn renew_seed(&self) -> Result<(), Error> {
         let status = self.plugin.status().await?;
         if status.healthz != "ok" {
-            return Err(format!("got unexpected healthz status: {}", status.healthz));
+            return Err(Error::Healthz(status.healthz));
         }
         if !matches!(&*status.version, "v2" | "v2beta1") {
-            return Err(format!("expected KMSv2 API version v2, got {}", status.version));
+            return Err(Error::Version(status.version));
         }
         let (secret, wrapped) = match self.seed.load_full().filter(|seed| seed.wrapped.key_id == status.key_id) {
             Some(seed) => (seed.secret, seed.wrapped.clone()),
             None => {
-                let secret: [u8; 32] = ciphers::random().map_err(|_| "there are no random numbers")?;
+                let secret: [u8; 32] = ciphers::random().map_err(|_| Error::Cipher)?;
                 (secret, self.plugin.encrypt(&secret).await?)
             }
         };
         validate(&wrapped)?;
         if wrapped.key_id != status.key_id {
-            return Err("Status and Encrypt name different keys".to_owned());
+            return Err(Error::KeyChanged);
         }
         self.remember(wrapped.clone(), Cached::Secret(secret.into()));
         self.seed.store(Some(Arc::new(Seed { secret, wrapped, confirmed: Instant::now() })));
@@ -135,37 +137,38 @@ impl Kms {
     }
 
     /// Appends the encrypted value to `out`.
-    pub fn encrypt(&self, key: &[u8], plain: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
+    pub fn encrypt(&self, key: &[u8], plain: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
         let Some(seed) = self.seed.load_full().filter(|seed| seed.confirmed.elapsed() < SEED_LIFETIME) else {
-            return Err(self.health().err().unwrap_or_else(|| format!("KMS provider {} does not respond", self.name)));
+            return Err(self.health().err().unwrap_or_else(|| Error::Unresponsive { name: self.name.clone() }));
         };
         let mut data = Vec::new();
-        Algorithm::DerivedAesGcm.encrypt(&seed.secret, key, plain, &mut data).map_err(|_| "the cipher failed")?;
+        Algorithm::DerivedAesGcm.encrypt(&seed.secret, key, plain, &mut data).map_err(|_| Error::Cipher)?;
         let WrappedKey { ciphertext: source, key_id, annotations } = seed.wrapped.clone();
         let object = EncryptedObject { data, key_id, source, annotations, source_type: HKDF_SEED };
-        object.encode(out).map_err(|error| error.to_string())
+        object.encode(out).expect("a vector grows as needed");
+        Ok(())
     }
 
     /// The value, and whether the plugin's key has changed since it was written.
     #[keelson_process::boxed]
-    pub async fn decrypt(self: &Arc<Kms>, key: &[u8], stored: &[u8]) -> Result<(Vec<u8>, bool), String> {
-        let object = EncryptedObject::decode(stored).map_err(|error| format!("the value is damaged: {error}"))?;
+    pub async fn decrypt(self: &Arc<Kms>, key: &[u8], stored: &[u8]) -> Result<(Vec<u8>, bool), Error> {
+        let object = EncryptedObject::decode(stored).map_err(|_| Error::Damaged)?;
         let algorithm = match object.source_type {
             AES_GCM_KEY => Algorithm::AesGcm,
             HKDF_SEED => Algorithm::DerivedAesGcm,
-            other => return Err(format!("unknown encryptedDEKSourceType: {other}")),
+            other => return Err(Error::UnknownSourceType(other)),
         };
         let wrapped = WrappedKey { ciphertext: object.source, key_id: object.key_id, annotations: object.annotations };
         validate(&wrapped)?;
         let has_old_key = self.seed.load_full().is_some_and(|seed| seed.wrapped.key_id != wrapped.key_id);
-        let secret = self.secret(wrapped).await.map_err(|why| format!("failed to decrypt DEK: {why}"))?;
-        let value = algorithm.decrypt(&secret, key, &object.data).map_err(|_| "the value is damaged")?;
+        let secret = self.secret(wrapped).await.map_err(|cause| Error::DataKey(cause.into()))?;
+        let value = algorithm.decrypt(&secret, key, &object.data).map_err(|_| Error::Damaged)?;
         Ok((value, has_old_key || object.source_type != HKDF_SEED))
     }
 
     /// The watch cache of all kinds waits for this. So it waits once for a seed at most, and not at all for a plugin that is known
     /// to be down: further attempts are made in the background.
-    async fn secret(self: &Arc<Kms>, wrapped: WrappedKey) -> Result<Arc<[u8]>, String> {
+    async fn secret(self: &Arc<Kms>, wrapped: WrappedKey) -> Result<Arc<[u8]>, Error> {
         let failure = match self.cache.lock().get(&wrapped) {
             Some(Cached::Secret(secret)) => return Ok(secret.clone()),
             Some(Cached::Failed { reason, retry_at }) if Instant::now() < *retry_at => return Err(reason.clone()),
@@ -180,7 +183,7 @@ impl Kms {
         Err(reason)
     }
 
-    async fn fetch(&self, wrapped: WrappedKey) -> Result<Arc<[u8]>, String> {
+    async fn fetch(&self, wrapped: WrappedKey) -> Result<Arc<[u8]>, Error> {
         let secret = self.plugin.decrypt(wrapped.clone()).await.map(Arc::<[u8]>::from);
         let cached = match secret.clone() {
             Ok(secret) => Cached::Secret(secret),
@@ -203,7 +206,7 @@ impl Kms {
 }
 
 /// Upstream's limits, on what a plugin returns and on what is stored.
-fn validate(wrapped: &WrappedKey) -> Result<(), String> {
+fn validate(wrapped: &WrappedKey) -> Result<(), Error> {
     let annotations = wrapped.annotations.iter().map(|(name, value)| name.len() + value.len()).sum();
     for (what, length, allowed) in [
         ("keyID", wrapped.key_id.len(), 1..=MAX_KEY_ID),
@@ -211,7 +214,7 @@ fn validate(wrapped: &WrappedKey) -> Result<(), String> {
         ("total size of annotations", annotations, 0..=MAX_ANNOTATIONS),
     ] {
         if !allowed.contains(&length) {
-            return Err(format!("{what} is {length} bytes, expected {} to {}", allowed.start(), allowed.end()));
+            return Err(Error::Size { what, length, allowed });
         }
     }
     Ok(())

@@ -9,6 +9,7 @@ use prost::Message;
 use tokio::net::UnixStream;
 use tonic::transport::Endpoint;
 
+use crate::encryption::Error;
 use crate::endpoints::Connecting;
 
 pub type Annotations = BTreeMap<String, Vec<u8>>;
@@ -69,16 +70,16 @@ pub struct Plugin {
 }
 
 impl Plugin {
-    pub async fn status(&self) -> Result<StatusResponse, String> {
+    pub async fn status(&self) -> Result<StatusResponse, Error> {
         self.call("/v2.KeyManagementService/Status", ()).await
     }
 
-    pub async fn encrypt(&self, key: &[u8]) -> Result<WrappedKey, String> {
+    pub async fn encrypt(&self, key: &[u8]) -> Result<WrappedKey, Error> {
         let request = EncryptRequest { plaintext: key.to_vec(), uid: uuid::Uuid::new_v4().to_string() };
         self.call("/v2.KeyManagementService/Encrypt", request).await
     }
 
-    pub async fn decrypt(&self, WrappedKey { ciphertext, key_id, annotations }: WrappedKey) -> Result<Vec<u8>, String> {
+    pub async fn decrypt(&self, WrappedKey { ciphertext, key_id, annotations }: WrappedKey) -> Result<Vec<u8>, Error> {
         let request = DecryptRequest { ciphertext, uid: uuid::Uuid::new_v4().to_string(), key_id, annotations };
         let response: DecryptResponse = self.call("/v2.KeyManagementService/Decrypt", request).await?;
         Ok(response.plaintext)
@@ -89,20 +90,23 @@ impl Plugin {
         &self,
         method: &'static str,
         request: impl Message + 'static,
-    ) -> Result<Response, String> {
+    ) -> Result<Response, Error> {
         let call = async {
-            let connected = UnixStream::connect(&self.socket).await;
-            let stream = connected.map_err(|error| format!("cannot connect to {:?}: {error}", self.socket))?;
-            let channel = channel_over(stream).await.map_err(|error| error.to_string())?;
+            let unreached = |cause: &dyn std::fmt::Display| Error::Connect {
+                socket: self.socket.clone(),
+                cause: cause.to_string(),
+            };
+            let stream = UnixStream::connect(&self.socket).await.map_err(|error| unreached(&error))?;
+            let channel = channel_over(stream).await.map_err(|error| unreached(&error))?;
             let mut client = tonic::client::Grpc::new(channel).max_decoding_message_size(MESSAGE_LIMIT);
-            client.ready().await.map_err(|error| error.to_string())?;
+            client.ready().await.map_err(|error| unreached(&error))?;
             let (path, codec) = (PathAndQuery::from_static(method), tonic_prost::ProstCodec::default());
             match client.unary(tonic::Request::new(request), path, codec).await {
                 Ok(response) => Ok(response.into_inner()),
-                Err(status) => Err(format!("{method} failed with {:?}: {}", status.code(), status.message())),
+                Err(status) => Err(Error::Call { method, code: status.code(), message: status.message().to_owned() }),
             }
         };
-        let timed_out = |_| Err(format!("{method} timed out after {:?}", self.timeout));
+        let timed_out = |_| Err(Error::TimedOut { method, timeout: self.timeout });
         tokio::time::timeout(self.timeout, call).await.unwrap_or_else(timed_out)
     }
 }

@@ -16,6 +16,15 @@ pub fn rejection(error: &BoxError) -> Option<&Rejection> {
     }
 }
 
+/// Returns the type of an ACME problem without its namespace, such as `malformed`.
+pub fn problem_type(error: &BoxError) -> Option<&str> {
+    let urn = match error.downcast_ref() {
+        Some(instant_acme::Error::Api(problem)) => &problem.r#type,
+        _ => &rejection(error)?.problem,
+    };
+    urn.as_deref()?.rsplit(':').next()
+}
+
 /// Servers and webhooks may quote what they were sent, so `confidential` and whatever looks like a key are left out.
 pub fn describe(error: &BoxError, confidential: &[String]) -> String {
     let mut text = error.to_string();

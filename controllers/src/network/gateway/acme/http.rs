@@ -25,6 +25,8 @@ pub const MAX_RETRY_AFTER: Time = 8 * DAY;
 #[error("{why}")]
 pub struct Rejection {
     pub status: StatusCode,
+    /// The type of the ACME problem (RFC 8555, 6.7), if the response has one.
+    pub problem: Option<String>,
     pub why: String,
     pub retry_after: Option<Time>,
 }
@@ -72,8 +74,10 @@ impl Http {
             return Ok(response);
         }
         let problem = serde_json::from_slice::<Problem>(response.body()).ok().filter(|it| it.r#type.is_some());
-        let why = problem.map_or_else(|| format!("the ACME server responded with {status}"), |it| it.to_string());
-        Err(Rejection { status, why, retry_after: self.retry_after() }.into())
+        let why =
+            problem.as_ref().map_or_else(|| format!("the ACME server responded with {status}"), |it| it.to_string());
+        Err(Rejection { status, problem: problem.and_then(|it| it.r#type), why, retry_after: self.retry_after() }
+            .into())
     }
 }
 

@@ -9,7 +9,7 @@ use keelson_process::BoxError;
 use keelson_routing::published::NAMESPACE;
 
 use super::credentials::BINDING_SECRET;
-use super::failure::{describe, rejection};
+use super::failure::{describe, problem_type, rejection};
 use super::http::{Http, Rejection};
 use super::job::Job;
 use super::record::{Kept, OpenOrder};
@@ -57,10 +57,10 @@ impl Ordering {
                 return Err(error);
             }
             let mut why = describe(&error, &job.settings.confidential);
-            if why.contains("acme:error:accountDoesNotExist") {
+            if problem_type(&error) == Some("accountDoesNotExist") {
                 job.shared.accounts.discard(&account).await;
                 job.change(|record| record.order = None);
-            } else if why.contains("acme:error:externalAccountRequired") {
+            } else if problem_type(&error) == Some("externalAccountRequired") {
                 why += &format!(". An administrator can put its key into the Secret {NAMESPACE}/{BINDING_SECRET}");
             }
             let retry_after = rejection(&error).and_then(|rejection| rejection.retry_after);
@@ -146,10 +146,11 @@ impl Ordering {
 
 /// Whether the server has dropped the order, or will never let this account go on with it.
 fn is_gone(error: &BoxError) -> bool {
-    if let Some(instant_acme::Error::Api(problem)) = error.downcast_ref() {
-        return problem.r#type.as_deref().is_some_and(|kind| kind.ends_with(":malformed"));
+    if matches!(error.downcast_ref(), Some(instant_acme::Error::Api(_))) {
+        return problem_type(error) == Some("malformed");
     }
-    let is_final = |it: &Rejection| matches!(it.status.as_u16(), 404 | 410) || it.why.contains("error:unauthorized");
+    let is_final =
+        |it: &Rejection| matches!(it.status.as_u16(), 404 | 410) || problem_type(error) == Some("unauthorized");
     rejection(error).is_some_and(|it| it.retry_after.is_none() && is_final(it))
 }
 

@@ -137,7 +137,7 @@ impl Updater {
         loop {
             let outcome = over.run_until_cancelled(caught("standby-update", self.run_session())).await;
             if let Err(error) = self.interruption.end().await {
-                tracing::warn!(error, "cannot finish an interrupted update of a standby");
+                tracing::warn!(%error, "cannot finish an interrupted update of a standby");
             }
             let Some(Err(error)) = outcome.map(|caught| caught.unwrap_or_else(|panic| Err(panic.into()))) else {
                 break;

@@ -117,7 +117,7 @@ impl Zone<'_> {
         // As text, unless it says when to come back: it is no reason to give up the ACME order.
         Err(match self.http.retry_after() {
             None => why.into(),
-            retry_after => Rejection { status, why, retry_after }.into(),
+            retry_after => Rejection { status, problem: None, why, retry_after }.into(),
         })
     }
 }
