@@ -120,7 +120,7 @@ pub async fn run(options: Options, process: Process, listening: Box<dyn FnOnce(A
     };
 
     let history = history.map(|config| {
-        apiserver_history::History::new(config, &cluster, crate::controllers::custom::kinds_of, &process.metrics)
+        apiserver_history::History::new(config, &cluster, crate::controllers::custom::kinds_of, &process)
     });
     gate.history = history.clone();
     let gate = Gate::new(pipeline.clone(), gate);

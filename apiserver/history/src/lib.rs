@@ -26,6 +26,7 @@ mod rights;
 mod shared;
 mod stored;
 mod tenure;
+mod writer;
 
 pub use flags::{Config, Flags};
 pub use peers::backfill;

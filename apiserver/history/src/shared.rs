@@ -9,7 +9,7 @@ use apiserver_cluster::turns::Turns;
 use apiserver_registry::Kind;
 use bytes::Bytes;
 use keelson_objects::status::StatusError;
-use keelson_process::metrics::Metrics;
+use keelson_process::Process;
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
@@ -18,6 +18,7 @@ use tokio::sync::{Notify, Semaphore, watch};
 use super::Config;
 use super::files::{self, Archive, Damaged, View};
 use super::names::Names;
+use super::writer::Writer;
 
 /// How long a query waits for the recorder. After that it sees a history that ends earlier.
 const RECORDER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -43,6 +44,7 @@ pub struct History {
     /// A query has met a damaged file.
     pub(super) damaged: Notify,
     readers: Arc<Semaphore>,
+    writer: Writer,
     pub(super) size: Gauge,
     pub(super) oldest: Gauge,
     pub(super) recorded: Counter,
@@ -51,7 +53,8 @@ pub struct History {
 
 impl History {
     /// Writes have authors from here on.
-    pub fn new(config: Config, cluster: &Cluster, kinds_of: KindsOf, metrics: &Metrics) -> Arc<History> {
+    pub fn new(config: Config, cluster: &Cluster, kinds_of: KindsOf, process: &Process) -> Arc<History> {
+        let metrics = &process.metrics;
         cluster.cache().tap().open();
         let oldest = "When the history begins, in seconds since the epoch";
         let names = Arc::new(Names::new(cluster.registry()));
@@ -64,6 +67,7 @@ impl History {
             incomplete: Notify::new(),
             damaged: Notify::new(),
             readers: Arc::new(Semaphore::new(READERS)),
+            writer: Writer::start(process),
             size: metrics.register("history_size_bytes", "Size of the history's files", Gauge::default()),
             oldest: metrics.register("history_start_time_seconds", oldest, Gauge::default()),
             recorded: metrics.register(
@@ -115,21 +119,22 @@ impl History {
         })
     }
 
-    /// Changes the files on a thread of its own.
+    /// Has the [`Writer`] change the files. Nothing else may change them.
     pub(super) async fn write<Output: Send + 'static>(
         self: &Arc<History>,
         change: impl FnOnce(&Archive) -> io::Result<Output> + Send + 'static,
     ) -> io::Result<Output> {
         let history = self.clone();
-        keelson_process::spawn_blocking(move || {
-            let output = change(&history.archive);
-            if output.as_ref().is_err_and(Damaged::is_in) {
-                history.archive.suspect_damage();
-            }
-            history.size.set(history.archive.bytes() as i64);
-            history.oldest.set(history.archive.summaries().first().map_or(0, |first| first.start.time / 1_000_000));
-            output
-        })
-        .await?
+        self.writer
+            .write(move || {
+                let output = change(&history.archive);
+                if output.as_ref().is_err_and(Damaged::is_in) {
+                    history.archive.suspect_damage();
+                }
+                history.size.set(history.archive.bytes() as i64);
+                history.oldest.set(history.archive.summaries().first().map_or(0, |first| first.start.time / 1_000_000));
+                output
+            })
+            .await
     }
 }

@@ -4,7 +4,6 @@ use std::path::Path;
 use std::time::Duration;
 
 use apiserver_validation::config_file;
-use apiserver_validation::fields::Fields;
 use bytes::Bytes;
 use http::{HeaderValue, Request, header};
 use keelson_formats::host::without_brackets;

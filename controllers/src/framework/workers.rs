@@ -90,7 +90,7 @@ pub fn start<K: Key + Display>(
         let worker = Worker { reconciler: reconciler.clone(), frame: frame.clone() };
         let spec = Spec::new(format!("{name}/{number}")).mailbox_capacity(1).stuck_after(Duration::from_secs(300));
         // A worker that fails again and again closes its inbox, and its controller is started anew.
-        let inbox = supervise(&frame.process, spec.escalation(Escalation::StopRole), move || worker.clone());
+        let inbox = supervise(&frame.process, spec.escalation(Escalation::StopActor), move || worker.clone());
         let queue = queue.clone();
         frame.handlers.spawn(&frame.shutdown, name, async move {
             // One task at a time, so that no key waits behind a busy worker while another is idle.

@@ -426,7 +426,7 @@ impl Dispatcher {
         let terms = Spec::new(format!("pod {}/{}", spec::namespace(&pod), spec::name(&pod)))
             .mailbox_capacity(MAILBOX_CAPACITY)
             .stuck_after(STUCK_AFTER)
-            .escalation(Escalation::StopRole);
+            .escalation(Escalation::StopActor);
         link.connect(supervise(&self.context.process, terms, move || factory.make()));
         self.directory.pods.lock().insert(uid.clone(), (newest.clone(), link.clone()));
         self.entries.insert(uid, Entry { link, newest, allocation, pending, refused });

@@ -11,13 +11,9 @@ use parking_lot::Mutex;
 
 use super::block::{Draft, Head, Record};
 use super::segment::{Block, Body, EXTENSION, NewSegment, Segment, Start, UNFINISHED};
+use super::shares::{self, Namespaces};
 use super::timeline::Summary;
-use super::{Keys, View, key_files};
-use super::{
-    paths,
-    shares::{self, Namespaces},
-    with_extension,
-};
+use super::{Keys, View, key_files, paths, with_extension};
 
 /// Each is an open file.
 const MAX_SEGMENTS: usize = 256;
@@ -38,12 +34,13 @@ pub struct Position {
     pub until: i64,
 }
 
+/// The history's files. Any thread may read, but only one at a time may call the methods that change files.
 pub struct Archive {
     pub directory: PathBuf,
     pub bounds: Bounds,
     pub namespaces: Arc<dyn Namespaces>,
-    /// Held while files change. It has the lock that keeps other processes out of the directory.
-    writing: Mutex<Option<File>>,
+    /// The open directory, whose lock keeps other processes out.
+    lock: Mutex<Option<File>>,
     /// Never held across I/O.
     state: Mutex<State>,
     /// Every file has been read whole, and no damage was met since.
@@ -64,7 +61,7 @@ impl Archive {
             directory,
             bounds,
             namespaces,
-            writing: Mutex::default(),
+            lock: Mutex::default(),
             state: Mutex::default(),
             is_checked: AtomicBool::new(false),
         }
@@ -77,12 +74,11 @@ impl Archive {
 
     /// Forgets what was not written, and reads what is on disk. A segment ends before its first damaged block, which leaves a gap.
     pub fn open(&self) -> io::Result<()> {
-        let mut lock = self.writing.lock();
-        *lock = None;
+        *self.lock.lock() = None;
         keelson_files::Durable.create_directory(&self.directory, 0o700)?;
         let directory = File::open(&self.directory)?;
         directory.try_lock().map_err(|_| io::Error::other("another API server uses the directory"))?;
-        *lock = Some(directory);
+        *self.lock.lock() = Some(directory);
         drafts(&self.directory)?.iter().try_for_each(std::fs::remove_file)?;
         let (mut segments, is_thorough) = (Vec::new(), !self.is_checked.load(Ordering::Relaxed));
         for path in with_extension(&self.directory, EXTENSION)? {
@@ -120,9 +116,8 @@ impl Archive {
 
     /// Writes what there is, and gives up the directory.
     pub fn close(&self) -> io::Result<()> {
-        let mut lock = self.writing.lock();
-        let Some(_directory) = lock.take() else { return Ok(()) };
-        self.write_draft().and_then(|()| self.sync())
+        let Some(_directory) = self.lock.lock().take() else { return Ok(()) };
+        self.flush().and_then(|()| self.sync())
     }
 
     pub fn keys(&self) -> Arc<Keys> {
@@ -161,11 +156,6 @@ impl Archive {
 
     /// Writes the draft as a block. After an error, nothing is written until the archive is opened again.
     pub fn flush(&self) -> io::Result<()> {
-        let _writing = self.writing.lock();
-        self.write_draft()
-    }
-
-    fn write_draft(&self) -> io::Result<()> {
         let (draft, keys, file, offset) = {
             let State { segments, draft, keys } = &mut *self.state.lock();
             let Some(last) = segments.last_mut() else { return Ok(()) };
@@ -182,7 +172,7 @@ impl Archive {
         let (head, bytes) = draft.encode(&keys)?;
         file.write_all_at(&bytes, offset)?;
         let mut state = self.state.lock();
-        let last = Arc::make_mut(state.segments.last_mut().expect("segments change only under the writer's lock"));
+        let last = Arc::make_mut(state.segments.last_mut().expect("only the writer changes segments"));
         last.bytes += bytes.len() as u64;
         last.blocks.pop();
         last.blocks.push(Block { head, body: Body::Stored(last.bytes - head.body_bytes()) });
@@ -196,8 +186,7 @@ impl Archive {
 
     /// Changes go into this segment from now on.
     pub fn begin(&self, segment: NewSegment) -> io::Result<()> {
-        let _writing = self.writing.lock();
-        self.write_draft().and_then(|()| self.sync())?;
+        self.flush().and_then(|()| self.sync())?;
         let segment = segment.finish()?;
         let mut state = self.state.lock();
         state.draft = following(segment.end());
@@ -207,7 +196,6 @@ impl Archive {
 
     /// Adds a copy of another server's segment, which must begin before the newest one.
     pub fn adopt(&self, copy: NewSegment) -> io::Result<()> {
-        let _writing = self.writing.lock();
         let segment = Arc::new(copy.finish()?);
         let segments = &mut self.state.lock().segments;
         segments.retain(|known| known.path != segment.path);
@@ -224,8 +212,7 @@ impl Archive {
 
     /// Erases the values of some records from the files. `is_erased` is also told the revision of the segment's snapshot.
     pub fn erase(&self, is_erased: impl Fn(i64, &Record) -> bool) -> io::Result<()> {
-        let _writing = self.writing.lock();
-        self.write_draft()?;
+        self.flush()?;
         let keys = self.keys();
         let segments = self.state.lock().segments.clone();
         for (index, segment) in segments.iter().enumerate() {
@@ -250,7 +237,6 @@ impl Archive {
     /// Gives up the oldest part until the rest is within the bounds, with `reserved` bytes to spare for a snapshot. The newest
     /// segment stays. It gives up a namespace only for a snapshot, which ends it: that namespace is not recorded until then.
     pub fn trim(&self, now: i64, reserved: u64) -> io::Result<()> {
-        let _writing = self.writing.lock();
         let room = self.room()?;
         loop {
             let segments = self.state.lock().segments.clone();
@@ -264,7 +250,7 @@ impl Archive {
                 }
                 let shortened = match reserved {
                     0 => self.shorten_largest(&segments[..segments.len() - 1], room),
-                    _ => self.write_draft().and_then(|()| {
+                    _ => self.flush().and_then(|()| {
                         let segments = self.state.lock().segments.clone();
                         self.shorten_largest(&segments, room)
                     }),

@@ -1,7 +1,6 @@
 //! One process after the other is ended, started by the supervisor from its new binary, and seen to be well. Containers belong to
 //! none of them and go on.
 
-use std::io::Read;
 use std::net::{Ipv4Addr, TcpStream};
 use std::time::{Duration, Instant};
 

@@ -8,7 +8,7 @@ pub enum Escalation {
     /// The process ends non-zero and says why: whoever watches the process starts it anew.
     StopProcess,
     /// This actor ends, its inbox closes, and its owner sees that. For one of many equals (a pod, a connection).
-    StopRole,
+    StopActor,
 }
 
 /// The supervision policy for one actor: its mailbox size, its timeout and its restart limits. [`Spec::new`] gives defaults.

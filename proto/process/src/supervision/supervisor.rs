@@ -15,8 +15,7 @@ use tokio::time::Instant;
 use super::counters::{count_restart, message_of};
 use super::erased::{AnyActor, AnyInbox, AnyMessage, Factory};
 use super::{Actor, Arbiters, Escalation, Inbox, Spec, faults};
-use crate::Backoff;
-use crate::{BoxError, Process, Shutdown};
+use crate::{Backoff, BoxError, Process, Shutdown};
 
 /// How long an aborted actor may take to notice; after that its thread counts as blocked.
 const ABORT_GRACE: Duration = Duration::from_secs(5);
@@ -85,7 +84,7 @@ impl Supervisor {
         let Err(give_up) = self.run(inbox).await else { return };
         match give_up.escalation {
             Escalation::StopProcess => shutdown.fail(give_up.reason),
-            Escalation::StopRole => {
+            Escalation::StopActor => {
                 tracing::error!(reason = give_up.reason, "an actor has stopped and will not be restarted")
             }
         }

@@ -119,7 +119,7 @@ fn past_the_limit_the_process_is_told_to_end() {
 fn one_of_many_equals_ends_alone() {
     in_a_system(|process| async move {
         let (inbox, _notes) =
-            example(&process, quick("pod").max_restarts(0, Duration::from_secs(60)).escalation(Escalation::StopRole));
+            example(&process, quick("pod").max_restarts(0, Duration::from_secs(60)).escalation(Escalation::StopActor));
         inbox.send(Message::Fail).await.expect("taken");
         inbox.ended().await;
         assert!(!process.shutdown.has_begun());

@@ -97,6 +97,7 @@ fn panics_and_stalls(world: &mut World) -> Result<()> {
         "raftstore-member-1/proposer",
         "apiserver/watch-cache",
         "apiserver/audit-log",
+        "apiserver/history-writer",
         "apiserver/rest-listener",
         "apiserver/grpc-listener",
         "apiserver/custom-resource-cleanup",
