@@ -18,7 +18,7 @@ tokio::task_local! {
     static ASSUMED: Arc<Assumed>;
 }
 
-/// By group and resource, and then by the cache's key.
+/// The objects that a dry run assumes to exist, keyed by group and resource, and then by the cache's key.
 #[derive(Clone, Default)]
 pub struct Assumed(HashMap<(String, String), BTreeMap<String, Arc<Entry>>>);
 
@@ -88,7 +88,7 @@ pub(crate) async fn current(
     }
 }
 
-/// Those of a namespace, or with the empty one all, in the order of their keys.
+/// Returns the objects of a namespace, sorted by key. The empty namespace selects all objects.
 pub(crate) fn list(cluster: &Cluster, (group, resource): (&str, &str), namespace: &str) -> Vec<Arc<Entry>> {
     let snapshot = cluster.snapshot(group, resource);
     let mut entries: Vec<_> = snapshot.iter().flat_map(|all| all.in_namespace(namespace)).cloned().collect();

@@ -64,7 +64,7 @@ struct Entry {
     configuration: Option<Value>,
 }
 
-/// By the name of the plugin.
+/// Reads the file, and returns each plugin's configuration, keyed by plugin name.
 pub(super) fn load(path: &Path) -> Result<BTreeMap<String, Configuration>, Error> {
     let whole = Configuration::read(path.to_owned())?;
     let inline = |value: Value| Configuration { file: path.to_owned(), value };

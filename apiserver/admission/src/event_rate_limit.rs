@@ -69,7 +69,7 @@ impl Scope {
 
 struct Limiter {
     limit: Limit,
-    /// By the hash of the key, whose length the client chooses.
+    /// The token buckets, keyed by a hash of the key, because the client chooses the key's length.
     buckets: Expiring<u64, Arc<Mutex<TokenBucket<Instant>>>>,
     hasher: RandomState,
 }

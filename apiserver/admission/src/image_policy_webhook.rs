@@ -33,7 +33,7 @@ pub struct ImagePolicyWebhook {
     allow_ttl: Duration,
     deny_ttl: Duration,
     fails_open: bool,
-    /// By the digest of the review.
+    /// The cached responses, keyed by the digest of the ImageReview.
     responses: Expiring<[u8; 32], Arc<Status>>,
 }
 
@@ -47,12 +47,12 @@ struct File {
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 struct Settings {
     kube_config_file: PathBuf,
-    /// In seconds, like the next.
+    /// How long an approval is cached, in seconds. `deny_ttl` is the same for a denial.
     #[serde(default, rename = "allowTTL")]
     allow_ttl: i64,
     #[serde(default, rename = "denyTTL")]
     deny_ttl: i64,
-    /// In milliseconds.
+    /// The back-off before a retry, in milliseconds.
     #[serde(default)]
     retry_backoff: i64,
     #[serde(default)]

@@ -32,12 +32,12 @@ pub struct Matcher {
 type Selector = Result<label::Selector, label::Error>;
 
 impl Matcher {
-    /// Of a webhook in its configuration. Without rules it is never called.
+    /// Builds the matcher of one webhook in a webhook configuration. A webhook without rules is never called.
     pub fn of_webhook(webhook: &Value) -> Matcher {
         Matcher { rules: Some(rules(webhook, "rules")), ..Matcher::of_selectors(webhook) }
     }
 
-    /// Of the MatchResources of a policy or a binding. Without rules it is about everything.
+    /// Builds the matcher for the MatchResources of a policy or a binding. Without rules, every resource matches.
     pub fn of_resources(resources: &Value) -> Matcher {
         let rules_of = |field| rules(resources, field);
         Matcher {

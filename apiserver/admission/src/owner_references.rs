@@ -41,7 +41,7 @@ impl Plugin for OwnerReferencesPermissionEnforcement {
         let blocked: HashSet<&str> = before.iter().filter(blocks).map(|owner| owner.text("uid")).collect();
         let newly: Vec<&Value> =
             owners.iter().filter(blocks).filter(|new| !blocked.contains(new.text("uid"))).collect();
-        // Who may finalize anything may also name a kind that is not served.
+        // A user who may update the finalizers of every resource may also name an owner whose kind is not served.
         let anything = finalizers_of(["*"; 3], "", "*");
         if newly.is_empty() || attributes.cluster.evaluate(attributes.user, &anything).await.is_allowed() {
             return Ok(());

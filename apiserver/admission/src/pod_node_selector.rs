@@ -22,7 +22,7 @@ type Labels = BTreeMap<String, String>;
 pub struct PodNodeSelector {
     /// For namespaces without the annotation.
     default: Labels,
-    /// By namespace. An empty set allows any selector.
+    /// The allowed node selectors, keyed by namespace. An empty set allows any selector.
     allowed: BTreeMap<String, Labels>,
 }
 

@@ -1,4 +1,4 @@
-//! Who sends a request, whether they may, and the record of it: [`authentication`], [`authorization`] and [`audit`].
+//! Authentication, authorization and audit logging of requests: [`authentication`], [`authorization`] and [`audit`].
 //!
 //! All three read a request as a [`request_info::RequestInfo`].
 

@@ -33,7 +33,7 @@ pub struct RequestInfo<'a> {
     pub subresource: &'a str,
     pub namespace: &'a str,
     pub name: Cow<'a, str>,
-    /// Of a list, a watch or a deletecollection; empty for other verbs, which ignore them.
+    /// The field selector of a list, a watch or a deletecollection. It is empty for other verbs, which ignore selectors.
     pub field_selector: &'a str,
     pub label_selector: &'a str,
     /// Set for a path that is no resource, and then only the verb is set beside it.
@@ -59,7 +59,7 @@ impl<'a> RequestInfo<'a> {
             "create" if subresource.is_empty() => info.name = "".into(),
             "list" | "watch" | "deletecollection" => {
                 (info.field_selector, info.label_selector) = (&options.field_selector, &options.label_selector);
-                // Who selects one object by its name asks for that object only.
+                // A request whose field selector names one object is a request for that object only.
                 if let Some(selected) = selected_name(info.field_selector).filter(|_| name.is_empty()) {
                     info.name = selected.into();
                 }

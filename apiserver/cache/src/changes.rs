@@ -10,7 +10,7 @@ use super::{Cache, Event, Snapshot};
 /// [`Cache::feed`] all the while.
 #[derive(Default)]
 pub(super) struct Changes {
-    /// By the kind's number.
+    /// Each changed kind's cache, new snapshot and events, keyed by the kind's index.
     of_kinds: HashMap<usize, (Arc<KindCache>, Snapshot, Vec<Event>)>,
     /// The kinds with a change that cannot be decrypted or decoded, and so has no event.
     interrupted: Vec<usize>,

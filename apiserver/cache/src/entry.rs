@@ -33,12 +33,12 @@ pub struct Entry {
     pub(super) foreign: Option<Box<Foreign>>,
 }
 
-/// Of an object that is stored in another version than its kind's, and that only a webhook can convert.
+/// The conversion state of an object that is stored in another version than its kind's, and that only a webhook can convert.
 #[derive(Debug, Default)]
 pub(super) struct Foreign {
     pub api_version: String,
     pub converted: OnceLock<Arc<Entry>>,
-    /// Held by who has it converted.
+    /// Held by the request that has the object converted.
     pub turn: tokio::sync::Mutex<()>,
 }
 

@@ -15,11 +15,11 @@ use serde_json::Value;
 use super::texts::Texts;
 use super::{Cache, Entry, decode};
 
-/// Of each kind. Only a feed that has fallen behind, or has listed anew, leaves so many.
+/// The most objects that are kept for each kind. So many pile up only if the feed has fallen behind or has relisted.
 const MAX_OBJECTS: usize = 256;
 const MAX_OBJECT_BYTES: usize = 32 << 10;
 
-/// By the key below the kind's prefix.
+/// The objects that this process has just written, keyed by their store key without the kind's prefix.
 #[derive(Default)]
 pub(super) struct Handovers(Mutex<HashMap<String, Known>>);
 

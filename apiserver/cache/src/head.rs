@@ -38,7 +38,7 @@ pub(super) struct Heads {
 /// What the watchers of one thread follow.
 #[derive(Clone)]
 enum Relay {
-    /// Those of threads that have no relay follow the head itself.
+    /// The thread has no relay, so its watchers follow the head directly.
     None(watch::Sender<u64>),
     Task {
         groups: Arc<Groups>,

@@ -12,7 +12,7 @@ use super::kind_cache::KindCache;
 pub(super) struct Kinds {
     /// Ordered by the kinds' numbers.
     all: Vec<Arc<KindCache>>,
-    /// Those numbers, side by side: through `all`, each step of a search would miss the CPU's cache twice.
+    /// The kinds' numbers, in one contiguous array: a search through `all` would miss the CPU's cache twice at each step.
     numbers: Vec<usize>,
     /// From the beginning of a key to indexes in `all`.
     by_prefix: HashMap<String, Vec<usize>>,

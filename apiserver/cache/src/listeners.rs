@@ -1,4 +1,4 @@
-//! Who is told of changes by a call on their own thread. To wake a task for each costs more than what most have to do.
+//! Listeners that are notified of changes by a call on their own thread. Waking a task for each would cost more than most listeners' work.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

@@ -13,7 +13,7 @@ use super::undecryptable::Undecryptable;
 #[derive(Clone, Default)]
 pub struct Snapshot {
     pub(super) slots: OrdSet<Slot>,
-    /// By the same keys. Of such an object, `slots` has the last state that was known, if any.
+    /// The objects that cannot be decrypted, under the same keys as in `slots`, which holds their last known state, if any.
     pub(crate) undecryptable: OrdMap<String, Undecryptable>,
     /// The revision of the last change in it. It holds all changes of its kind up to here and none after.
     pub revision: i64,

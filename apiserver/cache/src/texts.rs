@@ -17,7 +17,7 @@ impl Texts {
         self.all.len() + size_of_val(&*self.ends)
     }
 
-    /// Of keys and values in turns.
+    /// Returns the value of `key`, reading the texts as alternating keys and values.
     pub fn value(&self, key: &str) -> Option<&str> {
         let index = (0..self.ends.len()).step_by(2).find(|index| self.get(*index) == Some(key))?;
         self.get(index + 1)

@@ -13,7 +13,7 @@ const MAX_TEXT_LENGTH: usize = 320;
 /// An operator that has stopped is missed only when the next object is made for it.
 const WATCH_RETENTION: Duration = Duration::from_secs(7 * 86_400);
 
-/// By namespace. The detail is a message.
+/// Recent observations of one type, grouped by namespace. The detail of each is a message.
 type Account<Key> = LazyLock<Recent<String, Key, String>>;
 
 static DENIALS: Account<Access> = LazyLock::new(|| Recent::new(128, 2048, RETENTION));
@@ -23,7 +23,7 @@ static WEBHOOKS: Account<Call> = LazyLock::new(|| Recent::new(32, 512, RETENTION
 #[derive(Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Access {
     pub user: String,
-    /// Of the pod to which the token is bound, if it is.
+    /// The name of the pod to which the token is bound, if it is bound to one.
     pub pod: String,
     pub verb: String,
     pub group: String,
@@ -42,7 +42,7 @@ pub struct Call {
     pub outcome: Outcome,
     pub group: String,
     pub resource: String,
-    /// Of the object, if it was denied.
+    /// The name of the object, if the webhook denied the request.
     pub name: String,
 }
 
@@ -57,7 +57,7 @@ pub enum Outcome {
 
 #[derive(Serialize, Deserialize)]
 pub struct Noted<What> {
-    /// Of the service account, or of the object that a webhook was asked about.
+    /// The namespace of the service account, or of the object that a webhook was called for.
     pub namespace: String,
     pub what: What,
     pub message: String,
@@ -69,7 +69,7 @@ pub struct Noted<What> {
 #[serde(default)]
 pub struct Observed {
     pub denials: Vec<Noted<Access>>,
-    /// Of kinds that may be custom ones.
+    /// The watches of kinds that may be custom resources.
     pub watches: Vec<Noted<Access>>,
     pub webhooks: Vec<Noted<Call>>,
 }

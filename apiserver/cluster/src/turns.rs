@@ -20,7 +20,7 @@ pub fn tenant_of(user: &User) -> &str {
 pub struct Turns {
     all: Semaphore,
     of_one: usize,
-    /// Those that have a turn or wait for one.
+    /// A semaphore for each tenant that has a turn or waits for one.
     tenants: Mutex<BTreeMap<String, Weak<Semaphore>>>,
 }
 

@@ -70,7 +70,7 @@ impl Advisers {
     pub fn reply(&self, user: &User, id: &str, reply: Bytes) -> Result<(), StatusError> {
         Adviser::of(user)?;
         if let Some(waiting) = self.unanswered.lock().remove(id) {
-            // Who asked may have given up.
+            // The requester may have stopped waiting.
             let _ = waiting.send(reply);
         }
         Ok(())

@@ -10,7 +10,7 @@ use serde_json::Value;
 use super::objects::{BUDGETS, Ref, has_ended, is_leaving, is_ready, listed, phase};
 use super::view::Visible;
 
-/// By namespace, read when they are first needed.
+/// The PodDisruptionBudgets, keyed by namespace, and read when they are first needed.
 #[derive(Default)]
 pub struct Budgets(HashMap<String, Vec<Value>>);
 

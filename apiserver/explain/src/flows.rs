@@ -41,7 +41,7 @@ pub struct Report {
 struct Flow {
     #[serde(flatten)]
     key: Key,
-    /// Of what is dropped, packets.
+    /// The number of connections, or of packets if the traffic is dropped.
     connections: u64,
     seconds_ago: u32,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -61,10 +61,10 @@ struct Key {
 struct End {
     #[serde(flatten)]
     object: Ref,
-    /// By which a policy would select its pods.
+    /// The labels by which a NetworkPolicy would select this end's pods.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     labels: Texts,
-    /// Of what is no pod.
+    /// The IP address, if this end is not a pod.
     #[serde(skip_serializing_if = "String::is_empty")]
     address: String,
 }

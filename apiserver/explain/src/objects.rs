@@ -15,7 +15,7 @@ use serde_json::Value;
 /// Group and resource.
 pub type Resource<'a> = (&'a str, &'a str);
 
-/// Of the nodes that are servers.
+/// The label that marks a node as a server.
 pub const SERVER_LABEL: &str = "node-role.kubernetes.io/control-plane";
 /// The annotation that numbers a Deployment's ReplicaSets.
 pub const REVISION: &str = "deployment.kubernetes.io/revision";

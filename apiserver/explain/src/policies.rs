@@ -35,7 +35,7 @@ pub struct Connection<'a> {
 pub enum Verdict {
     /// With the reason.
     Allowed(String),
-    /// By these, which select the pod.
+    /// The connection is denied by these policies, which select the pod.
     Denied(Vec<Ref>),
 }
 
@@ -89,7 +89,7 @@ impl End {
 pub enum Fate {
     Passes,
     Dropped(Direction, Vec<Ref>),
-    /// Those that the caller may read let it pass.
+    /// The policies that the caller may read let the packet pass, but the caller may not read all that could apply.
     Unknown,
 }
 

@@ -43,7 +43,7 @@ use super::memory::Memory;
 use super::objects::Resource;
 use crate::model::LabelSelector;
 
-/// Of the work itself. It goes on when its client has left, and others wait for it.
+/// The time limit of the work itself, which goes on after its client has disconnected, while other requests wait for it.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 type AnyOutput = Box<dyn std::any::Any + Send>;
@@ -140,7 +140,7 @@ impl View {
         self.runtime.block_on(self.advisers.ask(adviser, question, limit.min(self.time_left())))
     }
 
-    /// In the version of `kind`.
+    /// Returns the stored object in the API version of `kind`, or None if it does not exist.
     ///
     /// # Errors
     /// The 403 that a `get` would meet.

@@ -13,7 +13,7 @@ pub struct MatchConditions {
 }
 
 impl MatchConditions {
-    /// Of a webhook. `fails_open` is its `failurePolicy: Ignore`.
+    /// Compiles the `matchConditions` of a webhook. `fails_open` is true for `failurePolicy: Ignore`.
     pub fn new(conditions: &[Json], fails_open: bool) -> MatchConditions {
         match conditions {
             [] => MatchConditions::default(),
@@ -21,7 +21,7 @@ impl MatchConditions {
         }
     }
 
-    /// Of a policy, whose conditions can name its variables.
+    /// Compiles the `matchConditions` of a policy, which can refer to the policy's variables.
     pub fn compile(compiler: &Compiler, conditions: &[Json], fails_open: bool) -> MatchConditions {
         let compile = |condition: &Json| compiler.compile(condition.text("expression"), &[Type::Bool]);
         MatchConditions { conditions: conditions.iter().map(compile).collect(), fails_open }

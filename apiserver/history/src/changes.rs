@@ -23,8 +23,9 @@ use super::{History, rights, stored};
 
 const DEFAULT_LIMIT: usize = 200;
 const MAX_CHANGES: usize = 10_000;
-/// Of the objects that are read at once, and of the changes in a response.
+/// How many bytes of objects are read at once.
 const BATCH_BYTES: usize = 4 << 20;
+/// The size limit for the changes in one response.
 const RESPONSE_BYTES: usize = 16 << 20;
 
 #[derive(Serialize)]

@@ -35,9 +35,9 @@ const GATEWAYS: &str = "kube-system";
 
 #[derive(Default)]
 pub(super) struct Copies {
-    /// Of a workload's pod template. They are objects in their own right, whose present values stay.
+    /// The store keys of objects that copy a workload's pod template. They are objects in their own right, so their present values stay.
     pub owned: HashSet<Bytes>,
-    /// Of Secrets. The present one may still have the value that its original had a moment ago.
+    /// The store keys of copies of Secrets. A copy's present revision may still have the value that its original had a moment ago.
     pub of_secrets: HashSet<Bytes>,
 }
 

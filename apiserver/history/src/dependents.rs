@@ -81,8 +81,7 @@ pub(super) fn taken_along(
     Ok(below(&deleted, &then, |index, owner| last.get(&index).is_none_or(|last| last.names(owner))))
 }
 
-/// In ascending order. `holds` says whether an object has kept its reference to an owner: one that was orphaned has not, nor has one
-/// that another owner kept alive.
+/// Returns the indexes of all direct and indirect dependents of `roots`, in ascending order. `holds` says whether an object has kept its reference to an owner: one that was orphaned has not, nor has one that another owner kept alive.
 fn below(roots: &[String], objects: &HashMap<usize, Ownership>, holds: impl Fn(usize, &str) -> bool) -> Vec<usize> {
     let mut by_owner: HashMap<&str, Vec<usize>> = HashMap::new();
     for (index, object) in objects {

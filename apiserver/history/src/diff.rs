@@ -25,7 +25,7 @@ const BOOKKEEPING: [&str; 11] = [
     "metadata.annotations[keelson.dev/traceparent]",
     "metadata.annotations[kubectl.kubernetes.io/last-applied-configuration]",
 ];
-/// Of the fields of one change. Two whole objects fit.
+/// The size limit for the fields of one change. Two whole objects fit.
 const MAX_BYTES: usize = 8 << 20;
 /// How many steps a path may have, in one attempt after the other, until the fields fit. No change can be hidden by its size.
 const DEPTHS: [usize; 3] = [usize::MAX, 2, 0];
@@ -80,7 +80,7 @@ struct TooLarge;
 
 #[derive(Default)]
 struct Comparison {
-    /// Of the values that are being compared.
+    /// The field path of the values that are being compared.
     path: String,
     fields: Vec<Field>,
     bytes: usize,
@@ -195,7 +195,7 @@ fn named<'a>(items: &[&'a RawValue], which: usize) -> Option<Parts<'a>> {
     items.iter().map(step).collect()
 }
 
-/// In the order of the text.
+/// Splits a JSON object into its members, in the order of the text.
 fn members(map: &str) -> Option<Parts<'_>> {
     struct Members;
 

@@ -55,7 +55,7 @@ pub async fn request(history: &History, caller: &Caller, parameters: &Parameters
     for _ in 0..ATTEMPTS {
         let (mut all, expected) = requests(store).await?;
         let (revision, time) = (store.read_index().await?, files::now());
-        // By twice the age, no file that could have the values is left on any server.
+        // A request is dropped after twice the history's maximum age: by then no server has a file that could hold the values.
         all.retain(|old| time - old.time < 2 * history.archive.bounds.age && !is_within(old.key.as_bytes(), &key));
         if all.len() >= MAX_REQUESTS {
             return Err(StatusError::bad_request(

@@ -109,7 +109,7 @@ enum Extent {
 
 /// What the history has of a part of a list.
 struct Listed {
-    /// In the order of their keys.
+    /// The objects, sorted by key.
     entries: Vec<Arc<Entry>>,
     /// The keys of the objects whose value the history does not have.
     forgotten: Vec<String>,

@@ -1,8 +1,8 @@
-//! Who may read an object now may read its past, within a [`Window`].
+//! Access to the history: a user who may read an object now may read its past, within a [`Window`].
 //!
-//! It begins with the namespace that the rights are in: an earlier one of the same name may have been another tenant's. And a restore
+//! The window begins with the namespace that the rights are in: an earlier one of the same name may have been another tenant's. And a restore
 //! brings back rights that had ended. So in the time that a restore has undone, the window ends with the first change to the
-//! namespace, a role or a binding. Only who may do everything sees the rest.
+//! namespace, a role or a binding. Only a user who may do everything sees the rest.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -99,7 +99,7 @@ pub(super) struct Listable<'a> {
     caller: &'a Caller,
     scopes: HashMap<Name, Option<Scope>>,
     reads: Reads,
-    /// By the scope, and by whether they are for Secrets.
+    /// The windows computed so far, keyed by scope and by whether they are for Secrets.
     windows: HashMap<(Scope, bool), Window>,
 }
 

@@ -22,7 +22,7 @@ pub fn kind() -> Kind {
 /// Where the parts of a metric stand in this version, and in the stored one.
 type Paths = &'static [(&'static str, &'static [&'static str])];
 
-/// By the member that has the metric.
+/// The field paths of each type of metric in `spec.metrics`, keyed by the member that holds the metric.
 const WANTED: &[(&str, Paths)] = &[
     (
         "resource",

@@ -13,7 +13,7 @@ use super::{admission_checks, admission_policy, policy_checks};
 
 /// Nothing else has an object that could be changed.
 const OPERATIONS: &[&str] = &["CREATE", "UPDATE"];
-/// By patch type: the field that it is in, and the other one.
+/// Each `patchType`, with the field that must hold the patch and the field of the other type.
 const PATCHES: &[(&str, &str, &str)] =
     &[("ApplyConfiguration", "applyConfiguration", "jsonPatch"), ("JSONPatch", "jsonPatch", "applyConfiguration")];
 

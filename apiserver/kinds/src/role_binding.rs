@@ -63,7 +63,7 @@ impl Strategy for BindingStrategy {
         errors.into_vec()
     }
 
-    /// Who may hand out one role may not turn the binding into one of another.
+    /// Rejects a change of `roleRef`, so that a user who may grant one role cannot turn the binding into one for another.
     fn validate_update(&self, _context: &Context<'_>, binding: &Value, old: &Value) -> Vec<FieldError> {
         let mut errors = Errors::new();
         let role = binding.sub("roleRef");

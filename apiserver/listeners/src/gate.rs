@@ -115,7 +115,7 @@ pub(super) struct Passage {
     began: Instant,
     pub record: Option<Record>,
     pub schema: Option<Arc<Schema>>,
-    /// Of a long-running request.
+    /// The stream slot that a long-running request holds.
     pub stream: Option<Held>,
     pub measurement: Measurement,
 }

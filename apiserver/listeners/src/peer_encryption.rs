@@ -20,17 +20,17 @@ pub(crate) const SAMPLES: &str = "keelson.dev/encryption-samples";
 const LEASES: &str = "/registry/leases/kube-system/apiserver-";
 const AFTER_LEASES: &str = "/registry/leases/kube-system/apiserver.";
 const MAX_SERVERS: i64 = 64;
-/// In a rotation, another server's samples or this server's file may be a few seconds behind.
+/// How often the check is tried. During a key rotation, another server's samples or this server's file may be a few seconds behind.
 const ATTEMPTS: u32 = 4;
 const PAUSE: Duration = Duration::from_secs(1);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const ADVICE: &str =
     "give this server the same --encryption-provider-config as the others; see docs/tasks/encryption-at-rest.md";
 
-/// Who asks.
+/// The server that runs the check.
 #[derive(Clone, Copy)]
 enum Server {
-    /// By its advertised address.
+    /// An API server that is starting, identified by its advertised address.
     Starting(SocketAddr),
     Joining,
 }

@@ -19,7 +19,7 @@ pub(super) struct Route {
 /// What a request pays before its handler runs. It has no default.
 #[derive(Clone, Copy)]
 pub(super) struct Budget {
-    /// Of its priority level, at least. A large body or list takes more.
+    /// The minimum number of seats that a request takes in its priority level. A large body or list takes more.
     pub seats: u32,
     /// Whether the handler gets the body, which then costs seats by its size.
     pub has_body: bool,

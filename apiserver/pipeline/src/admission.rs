@@ -231,7 +231,7 @@ impl Chain {
         Chain { plugins, keeps_defaults: false }
     }
 
-    /// Of this server's own plugins. As upstream's, they add only what is complete, and default what a webhook or policy changed.
+    /// Builds the chain of this server's own plugins. Like upstream's, they add only complete values, and apply defaults to what a webhook or policy changed.
     pub fn built_in(plugins: Vec<Arc<dyn Plugin>>) -> Chain {
         Chain { plugins, keeps_defaults: true }
     }

@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::heartbeat::is_heartbeat;
 
-/// Of each text that a client chooses.
+/// The length in bytes to which each client-chosen string is truncated.
 const MAX_TEXT_LENGTH: usize = 256;
 
 /// `old` is None for a create, and `new` for a delete.

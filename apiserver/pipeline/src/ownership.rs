@@ -1,4 +1,4 @@
-//! Who set which field: `metadata.managedFields`, kept through every write.
+//! Maintains `metadata.managedFields`, the record of which manager set each field, through every write.
 
 use apiserver_cluster::request::Request;
 use apiserver_registry::user::User;
@@ -17,7 +17,7 @@ use super::versions::Spoken;
 /// The longest name of a manager; that of a program, which is ASCII in a header, is cut.
 const MANAGER: usize = 128;
 
-/// Who writes: the manager that the request names, or the program that sent it.
+/// Returns the field manager of a write: the one that the request names, or else the client in its User-Agent.
 pub(super) fn identity(request: &Request, operation: Operation) -> Identity {
     let program = request.user_agent.split('/').next().unwrap_or_default();
     let manager = match request.options.field_manager.as_str() {

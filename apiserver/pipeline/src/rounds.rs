@@ -11,7 +11,7 @@ use serde_json::Value;
 pub struct Rounds {
     is_second: bool,
     is_second_needed: bool,
-    /// By plugin.
+    /// The reinvocation state of each plugin, keyed by plugin name.
     callers: HashMap<&'static str, Caller>,
 }
 
@@ -20,7 +20,7 @@ pub struct Rounds {
 struct Caller {
     /// The object as the plugin left it.
     left: Value,
-    /// Those that want to run again if something changes after them.
+    /// The webhooks or policies that have run, and ask for reinvocation if the object changes after them.
     done: HashSet<String>,
     again: HashSet<String>,
 }

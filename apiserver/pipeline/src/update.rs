@@ -184,7 +184,7 @@ impl Pipeline {
         match style {
             Style::Main | Style::Scale(_) if kind.has_status() => keep_member(object, old, "status"),
             Style::Main | Style::Scale(_) => {}
-            // Of a custom object not even labels change this way.
+            // A status update of a custom resource changes no metadata, not even labels.
             Style::Status if kind.form.is_some() => {
                 keep_all_but_status(object, old);
                 keep_member(object, old, "metadata");

@@ -233,7 +233,7 @@ impl Kind {
         self.find_subresource("status").is_some()
     }
 
-    /// Who makes objects of other versions those of this one, if somebody has to.
+    /// Returns the converter from other API versions to this one, if the kind needs one.
     pub fn converter(&self) -> Option<&dyn Converter> {
         self.form.as_ref()?.converter.as_deref()
     }

@@ -1,4 +1,4 @@
-//! Who makes a request.
+//! The identity of the user who makes a request.
 
 use std::collections::BTreeMap;
 
@@ -43,7 +43,7 @@ impl User {
         self.name.strip_prefix(Self::NODE).filter(|_| self.in_group(Self::NODES))
     }
 
-    /// Who shows nothing of himself.
+    /// Returns the user of a request that has no credentials.
     pub fn anonymous() -> User {
         User::new(Self::ANONYMOUS, &[Self::UNAUTHENTICATED])
     }

@@ -35,7 +35,7 @@ impl Verb {
     pub const NO_COLLECTION_DELETE: &'static [Verb] =
         &[Verb::Create, Verb::Delete, Verb::Get, Verb::List, Verb::Patch, Verb::Update, Verb::Watch];
 
-    /// Of a kind that is about to go.
+    /// The verbs of a kind that is about to be removed, and so accepts no new objects.
     pub const CLOSING: &'static [Verb] = &[Verb::Delete, Verb::DeleteCollection, Verb::Get, Verb::List, Verb::Watch];
 
     pub const CREATE: &'static [Verb] = &[Verb::Create];

@@ -1,4 +1,4 @@
-//! Who made a write, and when, as a further put in the write's own transaction.
+//! Records the author and the time of a write, as an extra put in the write's own transaction.
 //!
 //! All writes put the same key, so the store holds one author, and its watch brings each one with the revision that it belongs to.
 //! That way it reaches every server, also for a delete, and stored objects stay as earlier releases read them.

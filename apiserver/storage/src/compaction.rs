@@ -14,7 +14,7 @@ use super::{Error, Store};
 /// Kubernetes' conformance suite waits for a `continue` token to expire.
 const STEPS: u32 = 2;
 
-/// Who follows the store, and serves revisions in its place.
+/// A cache that follows the store, and serves revisions in its place.
 pub trait History {
     fn revision(&self) -> i64;
 

@@ -306,7 +306,7 @@ fn resolve(waiting: &mut InFlight, response: PipelineResponse) {
             Some(response) => Ok(response),
             None => Err(Error::Protocol("an empty response")),
         };
-        // Who asked may have gone.
+        // The caller may have stopped waiting.
         let _ = reply.send(result);
     }
 }

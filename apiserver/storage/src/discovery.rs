@@ -19,7 +19,7 @@ const ALONE: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
 struct Discovery {
-    /// Those that carried a response last time.
+    /// The gRPC channels whose last request got a response, keyed by member URL.
     channels: Mutex<HashMap<Arc<str>, Channel>>,
     newest: Mutex<MemberListResponse>,
 }

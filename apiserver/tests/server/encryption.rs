@@ -105,7 +105,7 @@ async fn reconfigure(cluster: &Cluster, admin: &mut Rest, text: &str) {
     eventually("the file is reloaded", async || shows(admin, "/metrics", &metric).await).await;
 }
 
-/// Of the first key that begins so.
+/// Returns the stored bytes of the first key below `/registry/` that begins with `key`.
 async fn stored(cluster: &Cluster, key: &str) -> Vec<u8> {
     let (key, range_end) = (format!("/registry/{key}").into(), format!("/registry/{key}~").into());
     let mut store = KvClient::connect(cluster.endpoint.clone()).await.unwrap();

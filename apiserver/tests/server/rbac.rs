@@ -1,4 +1,4 @@
-//! Who may do what, as roles and bindings have it.
+//! Tests of RBAC: what roles and bindings allow.
 
 use http::Method;
 use serde_json::{Value, json};

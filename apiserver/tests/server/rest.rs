@@ -167,7 +167,7 @@ async fn no_write_is_lost_that_sets_a_value_back() {
     noise.abort();
 }
 
-/// Who names no version wants to write whatever the others do.
+/// A patch without a resourceVersion must succeed whatever other clients write meanwhile.
 #[tokio::test(flavor = "multi_thread")]
 async fn many_who_patch_one_object_all_succeed() {
     const WRITERS: usize = 24;
@@ -348,7 +348,7 @@ async fn rejections_carry_upstreams_reasons() {
         (Method::GET, MAPS, &[("accept", "text/html")], "", 406, "NotAcceptable"),
         (Method::PUT, MAPS, &json_body, "{}", 405, "MethodNotAllowed"),
         (Method::GET, "/api/v1/namespaces/default/configmaps/none", &[], "", 404, "NotFound"),
-        // Who acts as another has that one's rights.
+        // An impersonated request has the rights of the impersonated user.
         (Method::GET, MAPS, &[("impersonate-user", "bob")], "", 403, "Forbidden"),
         (Method::GET, MAPS, &[("impersonate-group", "system:masters")], "", 400, "BadRequest"),
         (Method::POST, MAPS, &json_body, r#"{"metadata":{"name":"x","finalizers":["bad"]}}"#, 422, "Invalid"),

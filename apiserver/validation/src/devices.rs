@@ -11,7 +11,7 @@ pub const MAX_LIST_ITEMS: usize = 32;
 const MAX_ALTERNATIVES: usize = 8;
 const MAX_TOLERATIONS: usize = 16;
 const TAINT_EFFECTS: [&str; 3] = ["NoExecute", "NoSchedule", "None"];
-/// Of an expression, and of a driver's parameters.
+/// The size limit of an expression, and of a driver's parameters.
 const MAX_TEXT_BYTES: usize = 10 * 1024;
 
 pub fn selector(selector: &Value, path: &Path, errors: &mut Errors) {

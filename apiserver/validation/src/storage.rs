@@ -69,7 +69,7 @@ pub fn or_unset(text: &str) -> &str {
     if text.is_empty() { "<unset>" } else { text }
 }
 
-/// Of a claim or a volume that names its class in the old way.
+/// Returns a deprecation warning if a claim or a volume names its StorageClass in the beta annotation.
 pub fn class_warning(object: &Value) -> Option<String> {
     let advice = "deprecated since v1.8; use \"storageClassName\" attribute instead";
     object

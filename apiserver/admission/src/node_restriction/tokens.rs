@@ -63,7 +63,7 @@ async fn admit_audience(attributes: &Attributes<'_>, pod: &Value) -> Result<(), 
     Err(forbidden(attributes, why))
 }
 
-/// In a projected volume, or through the `tokenRequests` of the CSI driver of one of its volumes.
+/// Returns true if the pod requests a token for one of the audiences: in a projected volume, or through the `tokenRequests` of the CSI driver of one of its volumes.
 async fn pod_asks_for(cluster: &Cluster, pod: &Value, audiences: &[&str]) -> Result<bool, StatusError> {
     let is_asked = |request: &Value| request.is_object() && audiences.contains(&request.text("audience"));
     let volumes = pod.sub("spec").items("volumes");

@@ -27,7 +27,7 @@ const fn check(level: Level, since: i64, run: fn(&Pod<'_>, Version) -> Option<Vi
     Check { level, since, replaced: None, spares: Spares::Nobody, run }
 }
 
-/// In the order in which upstream tells what they find.
+/// All checks, in the order in which upstream reports violations.
 const CHECKS: [Check; 19] = {
     use Level::{Baseline, Restricted};
     use Spares::{UserNamespaces, Windows};

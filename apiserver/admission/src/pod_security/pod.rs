@@ -21,7 +21,7 @@ pub struct Pod<'a> {
     pub spec: &'a Value,
 }
 
-/// Those who set something that is not allowed, and the values.
+/// The parts of a pod (the pod itself, or containers) that set a forbidden value, and those values.
 pub struct Setters {
     pub pod: bool,
     pub containers: Vec<String>,

@@ -56,7 +56,7 @@ impl<R: Rules> Policies<R> {
         is_empty(R::POLICIES) || is_empty(R::BINDINGS)
     }
 
-    /// In the order of the policies' names. Where one that fails closed is not set up as it should be, there is an objection.
+    /// Returns the invocations of the policies that match the request, sorted by policy name. A misconfigured policy that fails closed yields an [`Objection`].
     pub async fn concerned(&self, attributes: &Attributes<'_>) -> Vec<Result<Invocation<R>, Objection>> {
         let cluster = attributes.cluster;
         let policies = derive(&self.policies, cluster, R::POLICIES, |policies| {

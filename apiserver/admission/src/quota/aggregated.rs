@@ -16,7 +16,7 @@ use super::RESOURCE;
 
 const COUNT_EVERY: Duration = Duration::from_secs(5);
 
-/// By namespace.
+/// The object counts, keyed by namespace.
 #[derive(Default)]
 pub struct Counts(Mutex<HashMap<String, Amounts>>);
 

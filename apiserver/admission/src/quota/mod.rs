@@ -1,9 +1,6 @@
 //! ResourceQuotas: what the objects of a namespace may come to.
 //!
-//! Who makes an object pays for it in the transaction that stores it, so no number of requests at once exceeds a quota
-//! (`charge`, by way of the admission plugin). What is given back is counted now and then (`recount`), on the condition
-//! that nobody has paid meanwhile: the watch cache has one revision for all kinds, so a count of what it holds and the
-//! quota that it holds belong together.
+//! A new object is charged to its quotas in the transaction that stores it, so concurrent requests cannot exceed a quota (`charge`, called by the admission plugin). Freed usage is counted periodically (`recount`), on the condition that nothing was charged meanwhile: the watch cache has one revision for all kinds, so a count of its objects is consistent with the quota that it holds.
 
 mod aggregated;
 pub mod charge;

@@ -14,7 +14,7 @@ const MAX_ANNOTATION_LENGTH: usize = 10 << 10;
 
 pub struct Validations {
     validations: Vec<Validation>,
-    /// By their keys.
+    /// The audit annotations: each key, with the expression that gives its value.
     annotations: Vec<(String, Expression)>,
 }
 

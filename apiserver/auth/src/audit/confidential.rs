@@ -41,7 +41,7 @@ fn is_about_a_request(body: &Value) -> bool {
         && body["stringData"].is_null()
 }
 
-/// Of a Secret, a list of them, or a patch. The body need not be valid, so only what is known to be harmless stays.
+/// Redacts a Secret, a list of Secrets, or a patch of one. The body need not be valid, so only what is known to be harmless stays.
 fn hide_secret(body: &mut Value) {
     match body {
         Value::Array(items) => items.iter_mut().for_each(hide_secret),

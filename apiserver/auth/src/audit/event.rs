@@ -27,7 +27,7 @@ pub struct Origin<'a> {
     pub audit_id: Cow<'a, str>,
     pub uri: Cow<'a, str>,
     pub user_agent: &'a str,
-    /// Those that the request's headers claim, and last the peer of its connection.
+    /// The client addresses that the request's headers claim, followed by the peer address of its connection.
     pub source_ips: Vec<IpAddr>,
 }
 

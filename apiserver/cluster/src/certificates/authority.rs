@@ -28,7 +28,7 @@ const LONG_YEARS: i64 = 2_524_608_000;
 
 pub struct Authority {
     key: KeyPair,
-    /// In DER, as is the name.
+    /// The signature algorithm, DER-encoded, as is `name`.
     algorithm: Vec<u8>,
     name: Vec<u8>,
     key_id: Option<Vec<u8>>,

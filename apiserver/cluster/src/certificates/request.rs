@@ -12,7 +12,7 @@ use x509_parser::prelude::{
 /// All that counts of a request. Other extensions that it asks for are not granted.
 #[derive(Debug, Default)]
 pub struct SigningRequest {
-    /// In DER, as are the key and the alternative names.
+    /// The subject, DER-encoded, as are the key and the alternative names.
     pub subject: Vec<u8>,
     pub public_key: Vec<u8>,
     pub alternative_names: Option<Vec<u8>>,

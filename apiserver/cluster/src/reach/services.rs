@@ -14,7 +14,7 @@ const SERVICE_NAME: &str = "kubernetes.io/service-name";
 /// One of the endpoints behind a Service's port that are ready.
 ///
 /// # Errors
-/// In upstream's words, where there is none.
+/// Fails with upstream's message if there is no such endpoint.
 #[keelson_process::boxed]
 pub async fn endpoint_of_service(
     cluster: &Cluster,

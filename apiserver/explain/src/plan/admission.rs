@@ -25,11 +25,11 @@ pub struct Admission<'a> {
     view: &'a View,
     /// What the plan has created or changed, but for the pods of workloads.
     pub written: HashMap<Ref, Value>,
-    /// Those of the plan's file, as the admission plugins read them.
+    /// The objects of the plan's file, as the admission plugins read them.
     pub assumed: Arc<Assumed>,
-    /// By namespace.
+    /// The ResourceQuotas, keyed by namespace.
     quotas: HashMap<String, Vec<Value>>,
-    /// By the pod as its controller has made it: most of a workload's are equal.
+    /// Cached admission results, keyed by the pod as its controller made it, because most pods of a workload are equal.
     known: HashMap<String, Result<Value, String>>,
 }
 

@@ -68,7 +68,7 @@ pub fn apply(world: &mut World, mut options: Apply) -> Result<(), StatusError> {
     Ok(())
 }
 
-/// Of an object that the file creates or changes.
+/// A write to an object that the file creates or changes.
 struct Write {
     object: Ref,
     is_new: bool,

@@ -29,7 +29,7 @@ pub fn roll_users(world: &mut World, object: &Value, exists: bool) {
     }
 }
 
-/// Of a changed object. It comes after [`roll_users`], which may replace the pods.
+/// Warns if the changed ConfigMap or Secret lacks a key that its pods need. Call this after [`roll_users`], which may replace the pods.
 pub fn report_lost_keys(world: &mut World, object: &Value) {
     let (this, config) = (Ref::of(object), Config::from_value(object));
     let lacks_key = |pod: &Pod| pod.all_uses().any(|used| used.object == this && config.lacks(used.source).is_some());
@@ -40,7 +40,7 @@ pub fn report_lost_keys(world: &mut World, object: &Value) {
     }
 }
 
-/// Who begins to use an object gets it as it is, and the loss of a required one starts no pods that could not run.
+/// Returns true if a change to the ConfigMap or Secret rolls the workload. A workload that only begins to use the object gets it as it is, and the loss of a required object starts no pods that could not run.
 fn rolls(workload: &Value, changed: &Ref, exists: bool) -> bool {
     let seen: Value =
         meta::annotation(workload, CONFIG_SEEN).and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();

@@ -50,7 +50,7 @@ pub struct Delete {
 /// All objects are marked as gone before any is reported, so that a pod which goes too holds no claim and is not replaced.
 pub fn delete(world: &mut World, options: Delete) -> Result<(), StatusError> {
     let (view, mut deleted, mut refused) = (world.view, Vec::new(), Vec::new());
-    // By UID, this says why each object goes. An object that stays Terminating has None.
+    // `messages` says why each object is deleted, keyed by UID. An object that stays Terminating has None.
     let (mut messages, mut named) = (HashMap::new(), Vec::new());
     for Delete { group, resource, namespace, name, .. } in [&options].into_iter().chain(&options.others) {
         let object = match world.subject((group, resource), namespace, name) {
@@ -113,7 +113,7 @@ fn tell_owner(world: &mut World, object: &Value) {
     }
 }
 
-/// Who may only read still learns what a deletion would take along.
+/// Returns true unless admission rejects the deletion. A caller who may not delete the object skips the check, and so still learns what the deletion would take along.
 fn is_admitted(world: &mut World, object: &Value) -> bool {
     let (this, Some(kind)) = (Ref::of(object), world.view.kind_of(object)) else { return true };
     let access =
@@ -175,7 +175,7 @@ fn abridged(mut object: Value) -> Value {
     object
 }
 
-/// Of a namespace, or of the cluster. Events are left out.
+/// Returns all objects of a namespace, or of the cluster if `namespace` is empty. Events are left out.
 fn everything(view: &View, namespace: &str) -> Vec<Sealed> {
     let mut kinds = view.kinds();
     kinds.retain(|kind| kind.namespaced() || namespace.is_empty());

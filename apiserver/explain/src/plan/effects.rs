@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use crate::objects::Ref;
 
-/// In the order in which they are reported.
+/// The types of effect, in the order in which they are reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub enum Type {
     Created,

@@ -26,7 +26,7 @@ use crate::objects::{
 };
 use crate::view::{Sender, parsed};
 
-/// Those that would have to go elsewhere. A node's pods are everybody's, so the caller has to be allowed all pods.
+/// Returns the node's pods that would have to move elsewhere. They may be in any namespace, so the caller must be allowed to list all pods.
 pub fn residents(world: &World, node: &Value) -> Result<Vec<Value>, StatusError> {
     world.view.require(RequestInfo::list(PODS.0, PODS.1, ""))?;
     let mut pods = world.view.memory.keep(parsed(&world.view.pods_on(meta::name(node))));
@@ -135,7 +135,7 @@ fn admitted_evictions(world: &mut World, node: &Value, mut pods: Vec<Value>) -> 
     pods
 }
 
-/// Of a pod that is deleted. Only its node can say that it has stopped.
+/// Reports that a deleted pod stays Terminating if its node does not respond: only the node can confirm that the pod has stopped.
 pub fn report_unconfirmed(world: &mut World, pod: &Value) {
     let is_silent = |node: Value| condition_if(&node, "Ready", "Unknown").is_some();
     if !has_ended(pod) && world.outline(NODES, &Ref::new("Node", "", node_of(pod))).is_some_and(is_silent) {

@@ -20,7 +20,7 @@ pub struct Tracked {
     pub is_rolling: bool,
     /// The plan's file has changed it, or its configuration.
     pub is_applied: bool,
-    /// Of the last round.
+    /// The rejection that the workload met in the last round, if any.
     pub rejection: Option<Rejection>,
     pub failure: Option<String>,
     /// Pods on a lost node for which none has been created.

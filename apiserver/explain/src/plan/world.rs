@@ -58,9 +58,9 @@ pub struct World<'a> {
     pub budgets: Budgets,
     /// The UIDs of objects that are no more.
     pub gone: HashSet<String>,
-    /// By the owner's UID.
+    /// The workloads that the plan has touched, keyed by the owner's UID.
     pub workloads: BTreeMap<String, Tracked>,
-    /// Those that the Services of the plan's file ask for.
+    /// The node ports that the Services of the plan's file request.
     pub node_ports: BTreeMap<i64, Ref>,
     volumes: claims::Volumes,
     /// How long admission has taken for deletions and evictions. None: too long, and it is asked no more.
@@ -124,7 +124,7 @@ impl<'a> World<'a> {
         self.gone.contains(meta::uid(object))
     }
 
-    /// Who calls this has made sure that the caller may know.
+    /// Records an effect on an object. Check first that the user who asked for the plan may see the object.
     pub fn report(&mut self, r#type: Type, object: &Value, message: impl Into<String>) {
         self.effects.push(Effect::of(r#type, object, message));
     }

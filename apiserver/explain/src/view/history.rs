@@ -51,7 +51,7 @@ pub struct Field {
 pub enum Text {
     #[default]
     Absent,
-    /// In JSON.
+    /// A short value, as JSON.
     Short(String),
     Long(u64),
 }

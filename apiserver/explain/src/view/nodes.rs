@@ -42,13 +42,13 @@ pub struct OfPod {
 pub struct OfNodes {
     /// The newest first.
     pub traffic: Vec<Traffic>,
-    /// Those that found no rule are of anybody's hosts.
+    /// The errors that the gateway sent to clients. An error for a request that matched no rule may concern any tenant's host.
     pub responses: Vec<Response>,
     /// The shortest time for which one of the nodes has counted flows.
     pub counted_seconds: Option<u32>,
     /// The nodes that have responded with all that they observe.
     pub complete: HashSet<String>,
-    /// By node and UID: a node is believed only about its own pods. The empty UID stands for the machine.
+    /// What was seen of each pod, keyed by node name and pod UID, because a node is trusted only about its own pods. The empty UID stands for the machine.
     pods: HashMap<(String, String), OfPod>,
 }
 
@@ -62,14 +62,14 @@ impl OfNodes {
         self.pods.get(&(node.to_owned(), String::new())).map_or(&[], |machine| &machine.strains)
     }
 
-    /// Of the pods of which something was seen.
+    /// Returns the UIDs of the pods about which anything was observed.
     pub fn uids(&self) -> impl Iterator<Item = &str> {
         let parties = self.traffic.iter().flat_map(|traffic| [&traffic.client, &traffic.server]);
         parties.filter_map(Party::pod).map(|pod| &*pod.uid).chain(self.pods.keys().map(|(_, uid)| uid.as_str()))
     }
 }
 
-/// Of a namespace, or with the empty one of all. With `flows` it has connections alone, and also those that were accepted.
+/// Collects the nodes' observations of a namespace, or of all if `namespace` is empty. With `flows`, the result has only connections, and includes accepted ones.
 pub fn observe(view: &View, namespace: &str, flows: bool) -> OfNodes {
     combine(view, namespace, ask(view, ObserveRequest { namespace: namespace.to_owned(), flows }))
 }

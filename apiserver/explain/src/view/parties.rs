@@ -1,4 +1,4 @@
-//! Who had an address when a node saw it, as far as the caller may know.
+//! Resolves an IP address to the object that had it when a node saw it, as far as the caller may know.
 
 use std::cell::OnceCell;
 use std::collections::HashMap;
@@ -88,12 +88,12 @@ pub(super) struct Directory<'a> {
     ranges: Vec<IpNet>,
 }
 
-/// By the addresses in a list of theirs, which is found without parsing the object.
+/// Indexes objects by the IP addresses in their JSON array named `list`, which is found without parsing the object.
 fn by_address<T>(entries: Vec<Arc<Entry>>, list: &str) -> HashMap<IpAddr, Vec<Lazy<T>>> {
     let (mut index, start) = (HashMap::<_, Vec<_>>::new(), format!("\"{list}\":["));
     for entry in entries {
         let json = entry.to_json();
-        // In a string the quotes would be escaped. A label or an annotation of that name has no list.
+        // The search cannot match inside a string, where the quotes would be escaped, nor a label or an annotation of that name, whose value is no array.
         let Some(at) = memchr::memmem::rfind(&json, start.as_bytes()) else { continue };
         let list = json[at..].split(|byte| *byte == b']').next().unwrap_or_default();
         for address in list.split(|byte| *byte == b'"').filter_map(|word| str::from_utf8(word).ok()?.parse().ok()) {

@@ -1,7 +1,6 @@
 //! Objects that a decision needs although the caller may not read them: the nodes of a DaemonSet, a quota, a pod that is preempted.
 //!
-//! Of these, code outside the view gets an outline: names, labels, owners and the few fields that such decisions read. It has no
-//! data, environment, arguments or free annotations, so no message can quote them.
+//! Code outside the view gets only an outline of such an object: names, labels, owners and the few fields that such decisions read. The outline has no data, environment, arguments or free annotations, so no message can quote them.
 
 use std::sync::Arc;
 

@@ -26,7 +26,7 @@ pub fn for_server(caller: &Caller) -> Result<Observed, StatusError> {
     }
 }
 
-/// Who watches a kind is told without a name where the caller may not list that namespace's pods.
+/// Collects the observations of all API servers that the caller may see. A watch is reported without its namespace, user and pod if the caller may not list that namespace's pods.
 pub fn observe(view: &View) -> Observed {
     let (cluster, mut all) = (&view.caller.cluster, Observed::of_this_server());
     let this = SocketAddr::new(cluster.settings().advertise_address, cluster.settings().secure_port);

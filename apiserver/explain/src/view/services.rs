@@ -23,11 +23,11 @@ use crate::objects::PODS;
 /// As long as a webhook may take.
 const DRY_RUN_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// In whose name a request is tried.
+/// The identity under which a dry run is sent.
 #[derive(Clone, Copy)]
 pub enum Sender {
     Caller,
-    /// Of its requests only creates have a response, which is the caller's own object again.
+    /// The controller manager. Only its creates return a response, which is the caller's own object again.
     Controller,
     Scheduler,
 }

@@ -56,7 +56,7 @@ impl<'a> Collector<'a> {
         self.caller.cluster.registry()
     }
 
-    /// Those of a namespace that are chosen and that the caller may read, by their names.
+    /// Returns the objects of a namespace that `is_chosen` selects and that the caller may read, sorted by name.
     pub async fn chosen(
         &self,
         (group, resource): Resource<'_>,

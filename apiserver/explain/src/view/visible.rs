@@ -59,7 +59,7 @@ pub struct Visible {
     pub memory: Memory,
     /// Whether the caller may list, by group, resource and namespace.
     rights: RefCell<HashMap<[String; 3], bool>>,
-    /// By resource, namespace, and the label or field.
+    /// The indexes built so far, keyed by resource, namespace, and the indexed label or field.
     indexes: RefCell<HashMap<[String; 3], Index>>,
     notes: RefCell<BTreeSet<String>>,
 }

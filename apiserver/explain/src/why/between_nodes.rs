@@ -62,7 +62,7 @@ pub fn add_to(inquiry: &Inquiry, asked: Option<&Meta>, problems: &mut Vec<Proble
 /// The first node of a problem is the one that waits for the others.
 fn explains(survey: &Survey, fault: &Fault, problem: &Problem) -> bool {
     let is_broken = |one: &str, other: &str| {
-        // In a large cluster not all pairs are tried.
+        // A large cluster does not probe all pairs of nodes.
         fault.joins(one, other) || (one != other && [one, other].contains(&&*fault.node) && !survey.carries(one, other))
     };
     let is_on_the_way = match problem.involved_nodes()[..] {

@@ -32,7 +32,7 @@ struct Node {
     /// What tells the items of a list apart.
     keys: Vec<Box<str>>,
     properties: Vec<(Box<str>, Node)>,
-    /// Those of a list's items or a map's values.
+    /// The rules for a list's items or a map's values.
     each: Option<Box<Node>>,
 }
 

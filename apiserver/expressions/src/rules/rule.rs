@@ -35,7 +35,7 @@ pub enum Reason {
     Duplicate,
 }
 
-/// By their names in a definition.
+/// The reasons that a rule can give, under their names in a CustomResourceDefinition.
 pub const REASONS: [(&str, Reason); 4] = [
     ("FieldValueDuplicate", Reason::Duplicate),
     ("FieldValueForbidden", Reason::Forbidden),

@@ -61,7 +61,7 @@ struct Listed {
     categories: Option<Vec<String>>,
 }
 
-/// In the aggregated form, where subresources stand within their resource. Metrics are subresources of resources that are not served.
+/// Converts a resource list to aggregated discovery, where subresources are nested in their resource. Metrics are subresources of resources that are not served.
 fn resources(remote: &Remote, list: Vec<Listed>) -> Vec<Value> {
     let mut found: BTreeMap<String, Value> = BTreeMap::new();
     for listed in list {

@@ -38,14 +38,14 @@ const PRIORITIES: &[(&str, i64)] = &[
     ("resource.k8s.io", 15_900),
     ("storagemigration.k8s.io", 15_800),
 ];
-/// Of custom groups, and of their versions.
+/// The discovery priorities of a custom group, and of its versions.
 const CUSTOM: (i64, i64) = (1_000, 100);
 
 fn known(group: &str) -> Option<i64> {
     PRIORITIES.iter().find(|(name, _)| *name == group).map(|(_, priority)| *priority)
 }
 
-/// Of a group that this server has itself, and of one of its versions: higher ones come first in discovery.
+/// Returns the priorities of a group that this server serves itself, and of one of its versions. Higher ones come first in discovery.
 pub fn priorities(group: &str, version: &str) -> (i64, i64) {
     let of_version = match (group, version) {
         ("", _) => 1,

@@ -15,7 +15,7 @@ use tonic::transport::Channel;
 
 /// Agents that are asked at once for one request.
 const CONCURRENT: usize = 64;
-/// Who asks again within this time gets the same response.
+/// How long a node's response is reused for further requests.
 const FRESH: Duration = Duration::from_secs(5);
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// Autoscalers ask more often than this. Connections that nobody uses for so long are closed.
@@ -35,7 +35,7 @@ struct Known {
 
 type Slot = Arc<Mutex<Option<Known>>>;
 
-/// By the name of the node.
+/// The last response of each node agent, keyed by node name.
 #[derive(Default)]
 pub struct Agents(parking_lot::Mutex<HashMap<String, Slot>>);
 
@@ -57,7 +57,7 @@ impl Agents {
 
     async fn ask_one(self: &Arc<Agents>, cluster: &Cluster, node: &str) -> Result<Arc<Reading>, StatusError> {
         let slot = self.slot(node);
-        // Of several who ask for a node, one does, and the others have its response.
+        // The lock lets only one of several concurrent requests query the node. The others reuse its response.
         let mut known = slot.lock().await;
         let mut client = match known.take() {
             Some(fresh) if fresh.asked.elapsed() < FRESH => {

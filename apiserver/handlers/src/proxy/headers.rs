@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 
-/// Of one connection only (RFC 9110, section 7.6.1).
+/// The hop-by-hop headers, which apply to one connection only (RFC 9110, section 7.6.1).
 const OF_CONNECTION: [&str; 8] = [
     "connection",
     "keep-alive",

@@ -73,7 +73,7 @@ impl Location<'_> {
                 None => made.push_str(tag),
             }
             rest = behind;
-            // Of a program a tag is only its text.
+            // Inside a script or a style sheet, what looks like a tag is only text.
             if ["script", "style"].iter().any(|raw| raw.eq_ignore_ascii_case(name)) {
                 let end = rest.find("</").unwrap_or(rest.len());
                 made.push_str(&rest[..end]);

@@ -176,7 +176,7 @@ async fn carry(
                 let (message, is_last) = match output.output {
                     Some(Output::Stdout(data)) => (Some(session::framed(session::STDOUT, &data)), false),
                     Some(Output::Stderr(data)) => (Some(session::framed(session::STDERR, &data)), false),
-                    // Who watches a container has seen all of it, however it ended.
+                    // An attach succeeds whatever the container's exit code: the client has seen all of the output.
                     Some(Output::ExitCode(_)) if is_attach => (client.dialect.exit(0), true),
                     Some(Output::ExitCode(code)) => (client.dialect.exit(code), true),
                     None => continue,

@@ -1,8 +1,6 @@
 //! The messages of a remote command session (KEP-4006): the first byte of each names its channel.
 //!
-//! Of the older protocols (k8s.io/apimachinery's `wsstream`), those with base64 in their names have text messages, whose
-//! first character is the channel's digit and whose rest is in base64; those before v4 tell an error in words, and
-//! success by nothing.
+//! The older protocols (k8s.io/apimachinery's `wsstream`) differ in two ways. A protocol with base64 in its name has text messages, whose first character is the channel's digit and whose rest is base64. A protocol before v4 reports an error as plain text, and sends nothing on success.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -22,7 +20,7 @@ pub const RESIZE: u8 = 4;
 /// From v5 on: the sender closes the channel that the next byte names.
 pub const CLOSE: u8 = 255;
 
-/// In order of preference; the last is for clients that offer none.
+/// The supported subprotocols, in order of preference. The last is for clients that offer none.
 pub const PROTOCOLS: &[&str] = &[
     "v5.channel.k8s.io",
     "v4.channel.k8s.io",

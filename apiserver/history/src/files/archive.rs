@@ -49,7 +49,7 @@ pub struct Archive {
 
 #[derive(Default)]
 struct State {
-    /// By their start times. Changes are appended to the last.
+    /// The segments, sorted by start time. Changes are appended to the last.
     segments: Vec<Arc<Segment>>,
     draft: Draft,
     keys: Arc<Keys>,

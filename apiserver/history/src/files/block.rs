@@ -8,8 +8,7 @@ use prost::Message;
 
 use super::Keys;
 
-/// Of its records and values before compression. Revisions of one object mostly lie close together, so zstd finds their common
-/// parts in it, and no deltas are needed.
+/// The size at which a block is full, in bytes of records and values before compression. Revisions of one object mostly lie close together, so zstd finds their common parts within a block, and no deltas are needed.
 const FULL: usize = 512 << 10;
 /// No block is larger, so a head that says so is damaged.
 const MAX_BLOCK_BYTES: usize = 64 << 20;
@@ -40,7 +39,7 @@ pub struct Record {
     /// Empty: unknown.
     #[prost(bytes = "bytes", tag = "5")]
     pub author: Bytes,
-    /// Of its value. 0: it was deleted, or the value was forgotten.
+    /// The length of the value in bytes. 0 means that the object was deleted, or that the value was forgotten.
     #[prost(uint32, tag = "6")]
     pub length: u32,
     /// The author wrote another object, and this one changed with it.
@@ -90,7 +89,7 @@ pub struct Start {
     /// The ID of the store's cluster, which a restore changes.
     #[prost(uint64, tag = "1")]
     pub store: u64,
-    /// Of the snapshot.
+    /// The store revision of the snapshot.
     #[prost(int64, tag = "2")]
     pub revision: i64,
     #[prost(int64, tag = "3")]
@@ -116,12 +115,12 @@ pub(super) struct Head {
     pub index_bytes: u32,
     #[prost(uint32, tag = "6")]
     pub value_bytes: u32,
-    /// Of index and values as they are stored.
+    /// The checksums of the index and of the values, as they are stored.
     #[prost(fixed32, tag = "7")]
     pub index_sum: u32,
     #[prost(fixed32, tag = "8")]
     pub value_sum: u32,
-    /// In the last block of a snapshot.
+    /// Set only in the last block of a snapshot.
     #[prost(message, optional, tag = "9")]
     pub start: Option<Start>,
     /// The keys of its records are the names of namespaces that the segment lacks. They are no object's keys, so a release that does not

@@ -49,7 +49,7 @@ pub fn recover(directory: &Path, known: &Keys) -> io::Result<Keys> {
 pub fn save(directory: &Path, keys: &Keys) -> io::Result<()> {
     let name = hex::encode(&Sha256::digest([&b"name"[..], &keys.to_bytes()].concat())[..8]);
     let path = directory.join(format!("{name}.{EXTENSION}"));
-    // By the oldest key too, whose part of the file may be what is damaged.
+    // The file must open with every key, also the oldest, whose part of the file may be the damaged one.
     if !keys.each().all(|key| open(&path, &key).is_some()) {
         keelson_files::Durable.write(&path, &seal(keys).ok_or_else(|| io::Error::other("no key"))?, 0o600)?;
     }

@@ -21,7 +21,7 @@ use super::{Action, Keys};
 /// Its last byte is the version of the format.
 const MAGIC: &[u8; 16] = b"keelson history\x01";
 pub(super) const EXTENSION: &str = "history";
-/// Of the drafts that earlier releases have left.
+/// The name from which a new segment's draft is derived, and the file extension of the drafts that earlier releases have left.
 pub(super) const UNFINISHED: &str = "unfinished";
 
 /// Within an `io::Error`: this file is not as it was written.

@@ -49,8 +49,7 @@ impl Usage {
         }
     }
 
-    /// Those that take at least half as much as the largest: one by one, a hundred equal ones would cost a hundred rewrites. None if
-    /// the cluster's own objects are among them, without which no moment can be shown.
+    /// Returns the namespaces that take at least half as much space as the largest: trimmed one by one, a hundred equal ones would cost a hundred rewrites. Returns None if the cluster's own objects are among them, without which no moment can be shown.
     pub fn largest(&self) -> Option<BTreeSet<String>> {
         let most = self.0.values().max()?;
         let largest = self.0.iter().filter(|(_, bytes)| 2 * **bytes >= *most).map(|(namespace, _)| namespace.clone());

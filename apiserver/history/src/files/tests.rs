@@ -15,7 +15,7 @@ type State = BTreeMap<Vec<u8>, (i64, Vec<u8>)>;
 
 /// A store whose clock reads its revision.
 struct Model {
-    /// By revision.
+    /// The expected state at each revision.
     states: Vec<State>,
     changes: Vec<(Record, Vec<u8>)>,
 }
@@ -270,7 +270,7 @@ fn damage_under_a_running_server_is_told_from_other_errors() {
 /// Each segment is a store's ID, the revision and the records of its snapshot, and its changes. A negative revision is a deletion.
 type Life<'a> = &'a [(u64, i64, &'a [(&'static str, i64)], &'a [(&'static str, i64)])];
 
-/// In a snapshot, it stands for a namespace that was too large.
+/// A snapshot entry that stands for a namespace that was left out because it was too large.
 const LEFT_OUT: (&str, i64) = ("ours", 0);
 
 /// The revisions of the key `secret` that somebody sees whose rights depend on the key `grant`.

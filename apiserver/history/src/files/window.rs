@@ -150,7 +150,7 @@ impl Window {
         Some(Step { before, after: self.admit(after)? })
     }
 
-    /// Of the records of one key, the newest first. That an object was absent after a gap is news only beside an earlier record.
+    /// Keeps the readable records among those of one key, which come newest first. A record that an object was absent after a gap is informative only beside an earlier record.
     pub fn admit_all(&self, records: Vec<Found>) -> Vec<Readable> {
         let count = records.len();
         let mut admitted: Vec<Readable> = records.into_iter().filter_map(|found| self.admit(found)).collect();

@@ -7,8 +7,7 @@ use serde_json::{Value, json};
 const MAX_PERIOD: i64 = 1800;
 const MAX_WINDOW: i64 = 3600;
 
-/// Who says something of one direction gets the usual for all that he left out, in both. How long to wait before it goes
-/// down is up to the controller.
+/// Fills in the defaults of both directions, even if `behavior` names only one. The stabilization window for scaling down is left to the controller.
 pub fn default(behavior: &mut Value) {
     let double = json!({ "type": "Percent", "value": 100, "periodSeconds": 15 });
     let four = json!({ "type": "Pods", "value": 4, "periodSeconds": 15 });

@@ -39,7 +39,7 @@ pub(super) fn of_version(version: &'static str) -> Kind {
         .subresource(Subresource::status())
 }
 
-/// Of the CPU time that pods ask for: the target of an autoscaler that names none.
+/// The default target of a HorizontalPodAutoscaler without metrics, in per cent of the CPU that its pods request.
 pub(super) const USUAL_PERCENT: u8 = 80;
 
 pub(super) fn cpu_time(percent: Value) -> Value {

@@ -161,7 +161,7 @@ fn requests_from_limits(container: &mut Value) {
     }
 }
 
-/// In the host's network a container's port is the host's port. Templates stay as they are written.
+/// Defaults each `hostPort` to its `containerPort`, since in the host's network they are the same port. Templates stay as they are written.
 fn host_ports(spec: &mut Value) {
     for list in ["containers", "initContainers"] {
         for container in spec.items_mut(list) {

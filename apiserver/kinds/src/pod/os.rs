@@ -10,7 +10,7 @@ use super::containers::each_container;
 
 const NOT_FOR_WINDOWS: &str = "cannot be set for a windows pod";
 const LINUX_IN_SPEC: [&str; 4] = ["hostUsers", "hostPID", "hostIPC", "shareProcessNamespace"];
-/// Of the security context of a pod or a container, neither of which has them all.
+/// The Linux-only fields of a security context. The list covers pods and containers, neither of which has all of them.
 const LINUX_IN_CONTEXT: [&str; 16] = [
     "appArmorProfile",
     "seLinuxOptions",

@@ -31,7 +31,7 @@ pub fn validate(key: &str, value: &str, spec: &Value, path: &Path, errors: &mut 
     }
 }
 
-/// Of the metadata of a pod.
+/// Rejects an update of a pod's metadata that adds, changes or removes an AppArmor annotation.
 pub fn validate_update(new: &Value, old: &Value, path: &Path, errors: &mut Errors) {
     let profiles =
         |metadata| Value::entries(metadata, "annotations").filter(|(key, _)| key.starts_with(APP_ARMOR_PREFIX));
@@ -43,7 +43,7 @@ pub fn validate_update(new: &Value, old: &Value, path: &Path, errors: &mut Error
     }
 }
 
-/// Of a new pod.
+/// Checks that the profile annotations of a new pod agree with its `securityContext` fields.
 pub fn validate_match(pod: &Value, path: &Path, errors: &mut Errors) {
     let (annotations, spec) = (pod.at(&["metadata", "annotations"]), pod.sub("spec"));
     if annotations.is_null() {

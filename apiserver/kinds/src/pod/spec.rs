@@ -165,7 +165,7 @@ fn validate_host_users(spec: &Value, path: &Path, errors: &mut Errors) {
     });
 }
 
-/// Of Linux.
+/// Linux's limit on the length of a host name, in bytes.
 const HOST_NAME_MAX: usize = 64;
 
 fn validate_names(spec: &Value, path: &Path, errors: &mut Errors) {

@@ -91,7 +91,7 @@ impl Strategy for PodStrategy {
         Errors::of(|errors| update::validate_status(pod, old, errors))
     }
 
-    /// Of an update nothing is said: it can mend next to nothing.
+    /// Returns warnings only on create, because an update can fix almost none of the causes.
     fn warnings(&self, context: &Context<'_>, pod: &Value, old: Option<&Value>) -> Vec<String> {
         if old.is_some() {
             return Vec::new();

@@ -35,7 +35,7 @@ pub(super) fn is_ready(range: &Value) -> bool {
 }
 
 /// Offsets into the range that services can have: neither the network's own address nor, for IPv4, its broadcast.
-/// Of a larger range only the first 2^20 are drawn from, which bounds the search for a free one; all may be chosen by hand.
+/// Automatic allocation uses only the first 2^20 addresses of a larger range, which bounds the search for a free one. Any address may be chosen by hand.
 fn usable(range: IpNet) -> u128 {
     let bits = u32::from(range.max_prefix_len() - range.prefix_len()).min(20);
     let size = 1u128 << bits;

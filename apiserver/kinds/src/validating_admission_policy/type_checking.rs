@@ -55,7 +55,7 @@ fn compilers(registry: &Registry, spec: &Value) -> Vec<(Arc<Kind>, Compiler)> {
     kinds(registry, spec.sub("matchConstraints").items("resourceRules")).into_iter().filter_map(compiler).collect()
 }
 
-/// Those that rules name without wildcards.
+/// Returns the kinds that the rules name without wildcards.
 fn kinds(registry: &Registry, rules: &[Value]) -> Vec<Arc<Kind>> {
     let mut found: Vec<Arc<Kind>> = Vec::new();
     for rule in rules {

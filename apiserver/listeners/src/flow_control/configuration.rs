@@ -19,7 +19,7 @@ use super::shares::{self, Share};
 
 #[derive(Default)]
 pub(super) struct Configuration {
-    /// In the order in which they are tried. Those whose level does not exist are left out.
+    /// The FlowSchemas, in the order in which they are matched. A schema whose priority level does not exist is left out.
     schemas: Vec<Arc<Schema>>,
     levels: BTreeMap<String, (Share, Arc<Level>)>,
 }

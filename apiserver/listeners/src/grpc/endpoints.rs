@@ -224,7 +224,7 @@ mod tests {
         acknowledge.send(request).await.expect("the stream is open");
     }
 
-    /// In simulated time.
+    /// Returns how long the proxies take to reach `revision`, in simulated time.
     async fn waited(proxies: &Proxies, revision: i64) -> Duration {
         let begun = Instant::now();
         proxies.reach(revision).await;

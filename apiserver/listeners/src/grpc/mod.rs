@@ -106,7 +106,7 @@ fn connections(listener: Arc<TcpListener>) -> impl Stream<Item = std::io::Result
     })
 }
 
-/// Those whose handshake succeeds. The TLS that tonic brings would not follow a renewed certificate.
+/// Yields the accepted connections whose TLS handshake succeeds. tonic's own TLS would not pick up a renewed certificate.
 fn secured(
     listener: Arc<TcpListener>,
     config: Arc<rustls::ServerConfig>,

@@ -19,7 +19,7 @@ pub(crate) struct Received(Arc<Mutex<Option<Held>>>);
 pub(super) fn counted(gate: &Gate, mut request: Request<Body>) -> Request<Body> {
     let certificate = request.extensions().get::<Peer>().and_then(|peer| peer.certificate.as_deref());
     let user = certificate.and_then(|certificate| gate.pipeline.authenticator.revocations.user_of(certificate).ok());
-    // Those who will not be authenticated count as one tenant.
+    // All clients that will fail authentication count as one tenant.
     let (user, tenants, received) = (user.unwrap_or_default(), gate.tenants.clone(), Received::default());
     request.extensions_mut().insert(received.clone());
     request.map(|body| {

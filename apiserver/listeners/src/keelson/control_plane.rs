@@ -10,7 +10,7 @@ use serde::Serialize;
 
 #[derive(Serialize)]
 pub(crate) struct ControlPlane {
-    /// Those that renew their Lease.
+    /// The addresses of the API servers that renew their Lease.
     servers: Vec<SocketAddr>,
     /// The one that responds.
     responding: SocketAddr,

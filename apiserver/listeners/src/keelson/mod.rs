@@ -27,7 +27,7 @@ pub(super) async fn respond(
     payload: Option<&mut Incoming>,
 ) -> Result<Response, StatusError> {
     let caller = Caller { cluster: gate.pipeline.cluster(), user: user.clone() };
-    // Who has just changed an object or a role asks about the result.
+    // Wait for the cache, because a client that has just changed an object or a role expects to see the result.
     caller.cluster.caught_up().await?;
     let parameters = Parameters::parse(head.query());
     match route {

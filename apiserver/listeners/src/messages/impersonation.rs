@@ -23,7 +23,7 @@ pub(crate) struct Impersonated {
     pub constraint: Option<&'static str>,
 }
 
-/// Who the sender acts as in this request. None: the headers name nobody.
+/// Authorizes the impersonation, and returns the user that the sender acts as. Returns None if the headers name no user.
 pub(crate) async fn apply(
     pipeline: &Pipeline,
     sender: &User,

@@ -37,7 +37,7 @@ fn form_decode(text: &str) -> Cow<'_, str> {
 /// What cannot be read is the query's `problem`: a request is authorized before it is told what is wrong with it.
 pub(crate) fn parse(text: &str) -> Query {
     let mut query = Query::default();
-    // Of a parameter that is given twice the first counts, as upstream.
+    // If a parameter is given twice, the first value wins, as upstream.
     for (name, value) in pairs(text).rev() {
         if let Err(problem) = query.set(&name, value) {
             query.problem = Some(problem);

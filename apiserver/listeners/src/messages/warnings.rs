@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-/// In characters, as upstream: beyond so many in all, each warning is cut short and the last are left out.
+/// The limit for all warnings together, in characters, as upstream. Beyond it, each warning is truncated and the last ones are left out.
 const MAX_TOTAL_CHARS: usize = 4096;
 const MAX_TRUNCATED_CHARS: usize = 256;
 

@@ -43,7 +43,7 @@ const RETRY: Duration = Duration::from_secs(30);
 #[derive(Debug, PartialEq)]
 struct Node {
     address: IpAddr,
-    /// By the index in [`OF_NODES`].
+    /// The node's metrics ports, each with the index of its Service in [`OF_NODES`].
     ports: Vec<(usize, u16)>,
 }
 
@@ -68,7 +68,7 @@ pub(super) async fn keep(pipeline: &Arc<Pipeline>, relays: &[&Relay]) {
     let kinds = [("", "nodes"), (SERVICES.0, SERVICES.1), (SLICES.0, SLICES.1)];
     let kinds = kinds.into_iter().filter_map(|(group, resource)| cluster.registry().served_resource(group, resource));
     let mut changes: Vec<_> = kinds.map(|kind| cluster.cache().changes(&kind)).collect();
-    // By their revisions, so that only a Node that has changed is read again.
+    // Each Node is cached with its revision, so that only a Node that has changed is parsed again.
     let mut nodes: HashMap<String, (i64, Option<Node>)> = HashMap::new();
     loop {
         changes.iter_mut().for_each(|changes| changes.mark_unchanged());

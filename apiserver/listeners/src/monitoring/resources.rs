@@ -38,7 +38,7 @@ fn write(pods: impl Iterator<Item = Value>) -> String {
             continue;
         }
         let priority = spec.int("priority").map(|priority| priority.to_string()).unwrap_or_default();
-        // Of all these values, only this one is not validated as a name.
+        // The scheduler name needs escaping: it is the only one of these values that is not validated as a name.
         let scheduler = spec.text("schedulerName").replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n");
         for ((metric, _, list), text) in METRICS.iter().zip(&mut texts) {
             for (resource, amount) in total(spec, list) {

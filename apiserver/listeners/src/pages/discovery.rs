@@ -150,7 +150,7 @@ fn aggregated_version(accept: &str) -> Option<&'static str> {
 
 struct Group {
     name: String,
-    /// In the order of preference.
+    /// The group's versions, in order of preference.
     versions: Vec<String>,
 }
 

@@ -78,7 +78,7 @@ pub async fn leave(pipeline: &Arc<Pipeline>) {
     }
 }
 
-/// Those that the `kubernetes` Service lists.
+/// Returns the addresses of the API servers that the `kubernetes` Service lists.
 pub(crate) fn servers(pipeline: &Arc<Pipeline>) -> Vec<SocketAddr> {
     published(&pipeline.cluster())
 }

@@ -37,7 +37,7 @@ use crate::messages::{heads, message};
 
 /// As TLS names it (RFC 9113, section 3.2).
 pub(crate) const HTTP_2: &[u8] = b"h2";
-/// Of a request's line and headers: upstream's `MaxHeaderBytes`.
+/// The size limit for a request's line and headers: upstream's `MaxHeaderBytes`.
 const HEAD_BYTES: usize = 1 << 20;
 /// Upstream does not count them, but the parser needs a number. Each group of an impersonated user is a header.
 const HEADERS: usize = 10_000;
@@ -92,7 +92,7 @@ impl Worker {
         let mut http1 = http1::Builder::new();
         http1.timer(TokioTimer::new()).header_read_timeout(IDLE_TIMEOUT);
         http1.max_headers(HEADERS).max_header_size(HEAD_BYTES).max_buf_size(HEAD_BYTES);
-        // Who sends no more has gone, as for upstream's server.
+        // A client that closes its sending side counts as disconnected, as for upstream's server.
         http1.half_close(false);
         let mut http2 = http2::Builder::new(SameThread);
         http2.timer(TokioTimer::new()).keep_alive_interval(IDLE_TIMEOUT).keep_alive_timeout(IDLE_TIMEOUT);

@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 
 use crate::gate::Gate;
 
-/// Of the body and the stored object together. Below it, a request takes about a millisecond.
+/// The size in bytes from which a write is large, counting the body and the stored object together. Below it, a request takes about a millisecond.
 const LARGE: usize = 64 << 10;
 
 /// The response, and the warnings of a request that failed.

@@ -16,7 +16,7 @@ use super::prune::prune;
 use super::rejection::{Conflict, Conflicts, Rejection};
 use super::versions::{Versions, converted};
 
-/// Who owns the fields of an object that was there before anybody was asked.
+/// The manager that owns the fields which an object had before its managed fields were tracked.
 const BEFORE_FIRST_APPLY: &str = "before-first-apply";
 
 /// What nobody owns.

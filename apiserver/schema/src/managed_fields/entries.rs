@@ -15,7 +15,7 @@ pub enum Operation {
     Update,
 }
 
-/// Who writes, how, and by which version of the kind.
+/// The identity of a field manager: its name, its operation, and the API version that it writes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Identity {
     pub manager: String,
@@ -49,7 +49,7 @@ pub fn is_reset(managed_fields: &Value) -> bool {
 }
 
 impl Identity {
-    /// Who applies is the same whichever version they apply.
+    /// Returns true if both are the same manager. For an apply, the API version does not matter.
     fn is(&self, other: &Identity) -> bool {
         self.manager == other.manager
             && self.operation == other.operation

@@ -1,4 +1,4 @@
-//! Who set which field: `metadata.managedFields`, and the merge of server-side apply that rests on it.
+//! Field ownership in `metadata.managedFields`, and the merge of server-side apply that rests on it.
 //!
 //! An object is compared, merged and pruned by its kind's schema, which says what is owned as a whole and by which keys the
 //! items of a list are told apart. Where there is no schema, maps are owned by their members and lists as a whole.

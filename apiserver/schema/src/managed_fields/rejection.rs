@@ -13,7 +13,7 @@ pub struct Conflict {
     pub path: String,
 }
 
-/// In upstream's words; never empty.
+/// The conflicts of an apply, which are displayed in upstream's words. The list is never empty.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Conflicts(pub Vec<Conflict>);
 

@@ -21,7 +21,7 @@ pub(super) static NAMESPACE: Parameter =
 pub(super) static NAME: Parameter =
     Parameter { name: "name", kind: "string", location: "path", description: "name of the object" };
 
-/// Of POST, PUT and PATCH. kubectl looks for `fieldValidation` and `dryRun` on PATCH to learn what the server can do.
+/// The query parameters of POST, PUT and PATCH. kubectl looks for `fieldValidation` and `dryRun` on PATCH to learn what the server can do.
 pub(super) static WRITE: &[Parameter] = &[
     query("dryRun", "string", "Runs all steps of the request but does not persist it. The only value is All."),
     query("fieldManager", "string", "Names who makes the change; at most 128 printable characters."),

@@ -17,7 +17,7 @@ pub enum Error {
     TooDeep,
     #[error("proto: message has more than {limit} parts")]
     TooManyParts { limit: usize },
-    /// In upstream's words.
+    /// The kind is unknown in this version. The message is upstream's.
     #[error("no kind {kind:?} is registered for version {version:?}")]
     NoKind { version: String, kind: String },
     #[error("{kind} in version {version:?} has no protobuf encoding")]

@@ -25,7 +25,7 @@ pub(super) type Nested = fn(&[u8], usize, &Cell<usize>) -> Result<Value, Error>;
 pub(super) struct Reader<'d> {
     definitions: &'d Definitions,
     nested: Nested,
-    /// Of the whole request, with the objects that lie within it.
+    /// The number of parts read so far in the whole request, including nested objects.
     parts: &'d Cell<usize>,
 }
 

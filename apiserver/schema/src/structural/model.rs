@@ -41,7 +41,7 @@ pub enum ListType {
     #[default]
     Atomic,
     Set,
-    /// By these keys.
+    /// A list whose items are identified by these keys.
     Map(Box<[Box<str>]>),
 }
 

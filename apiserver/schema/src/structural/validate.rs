@@ -187,7 +187,7 @@ impl Rules {
     }
 }
 
-/// Of alternatives of which none fits, the first that comes closest.
+/// Returns the findings of the alternative that comes closest when none matches. The first one wins a tie.
 fn closest(validated: Vec<Findings>) -> Findings {
     let best = validated.into_iter().reduce(|best, next| if next.weight > best.weight { next } else { best });
     best.unwrap_or_default()

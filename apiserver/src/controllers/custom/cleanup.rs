@@ -139,7 +139,7 @@ impl Cleanup {
     }
 }
 
-/// Of this object, and no later one of its name.
+/// Builds a request that deletes this object. A UID precondition protects a later object of the same name.
 fn deletion(kind: &Arc<Kind>, entry: &Entry) -> Result<Request, StatusError> {
     let options = json!({ "preconditions": { "uid": meta::uid(&entry.value()?) } });
     let body = Body { bytes: options.to_string().into(), content_type: String::new() };

@@ -50,7 +50,7 @@ struct ByWebhook {
     webhook: Webhook,
     /// The `apiVersion` of reviews.
     review: &'static str,
-    /// By `apiVersion`, also of versions that are not served.
+    /// The form of each version, also of those that are not served, keyed by `apiVersion`.
     forms: HashMap<String, Form>,
 }
 
@@ -106,7 +106,7 @@ impl ByWebhook {
             .map_err(|error| error.to_string())?;
         let mut reply =
             Webhook::parse(&reply).map_err(|error| format!("couldn't get version/kind; json parse error: {error}"))?;
-        // Of v1beta1 upstream never asked that the response says what it is and to which question.
+        // For v1beta1, upstream never required that the response has the right `apiVersion` and `kind`, or names its request.
         let is_strict = self.review == V1;
         let (version, kind) = (reply.text("apiVersion"), reply.text("kind"));
         if is_strict && (version, kind) != (V1, "ConversionReview") {

@@ -10,7 +10,7 @@ pub struct Definition {
     pub metadata: Metadata,
     pub spec: Spec,
     pub status: Status,
-    /// Of all that decides how the kind is served.
+    /// A hash of everything that decides how the kind is served.
     pub digest: u64,
 }
 

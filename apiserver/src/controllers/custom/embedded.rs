@@ -19,7 +19,7 @@ pub fn check(schema: &Schema, object: &Value, errors: &mut Errors) {
         let namespaced = !inner.sub("metadata").text("namespace").is_empty();
         meta::validate(inner, namespaced, |name, _| names::path_segment(name), &mut found);
         let mut found = found.into_vec();
-        // Who is to create it may name it.
+        // An embedded object may lack a name: the controller that creates it can choose one.
         found.retain(|error| error.field != "metadata.name" || error.bad_value.is_some());
         found.iter_mut().for_each(|error| error.field = format!("{}.{}", at.field, error.field));
         errors.extend(found);

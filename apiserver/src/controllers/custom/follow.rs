@@ -14,7 +14,7 @@ use super::{conversion, kinds};
 pub struct Follower {
     /// CustomResourceDefinition itself.
     pub kind: Arc<Kind>,
-    /// By the names of the definitions.
+    /// The CustomResourceDefinitions seen so far, keyed by name.
     known: HashMap<String, Arc<Known>>,
 }
 

@@ -10,7 +10,7 @@ use super::definition::{Condition, Definition, Names};
 #[derive(Debug, PartialEq)]
 pub struct Naming {
     pub accepted: Names,
-    /// Those that change.
+    /// The conditions that change.
     pub conditions: Vec<Condition>,
 }
 
@@ -42,7 +42,7 @@ pub fn plan<'d>(definition: &Definition, all: impl IntoIterator<Item = (&'d Defi
     match conflict {
         Some((reason, message)) => {
             say("NamesAccepted", "False", reason, &message);
-            // Who has names is served by them on.
+            // An established CustomResourceDefinition is still served under the names that it has.
             if !is_established {
                 say("Established", "False", "NotAccepted", "not all names are accepted");
             }

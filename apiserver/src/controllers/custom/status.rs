@@ -22,7 +22,7 @@ pub async fn settle(cluster: &Cluster, follower: &Follower) -> bool {
     if !follower.known().any(|known| is_open(&known)) {
         return true;
     }
-    // Who was first has the first choice, for every server alike.
+    // Sort by revision, so that the earliest CustomResourceDefinition gets a contested name on every server.
     let mut all: Vec<Arc<Known>> = follower.known().cloned().collect();
     all.sort_by_key(|known| known.revision);
     let mut accepted: Vec<Names> = all.iter().map(|known| known.definition.status.accepted_names.clone()).collect();

@@ -60,7 +60,7 @@ fn schema<'c>(context: &Context<'c>) -> Option<&'c Schema> {
     context.kind.form.as_ref().map(|form| form.schema())
 }
 
-/// Who had items twice before may have them on.
+/// Rejects duplicate items in lists, unless the old object already had duplicates.
 fn lists(schema: &Schema, object: &Value, old: Option<&Value>) -> Vec<FieldError> {
     match old {
         Some(old) if !schema.check_lists(old).is_empty() => Vec::new(),

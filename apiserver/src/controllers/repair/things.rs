@@ -12,7 +12,7 @@ use super::plan::{Holder, Mistake};
 pub trait Things: Sync {
     /// Where the claims lie, each under its thing.
     const PREFIX: &'static str;
-    /// Who reports.
+    /// The name of the controller that reports the events.
     const REPORTER: &'static str;
 
     /// Whether a Service can have it.

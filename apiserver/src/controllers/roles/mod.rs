@@ -22,7 +22,7 @@ pub async fn keep(cluster: &Cluster, made: impl FnOnce()) {
     let all: Vec<_> = policy::seeds().collect();
     let ensure = |(resource, namespace, object)| ensure(cluster, resource, namespace, object);
     stream::iter(all).map(ensure).buffer_unordered(AT_ONCE).collect::<()>().await;
-    // Those who wait for readiness use them at once.
+    // Aggregate the roles before reporting readiness, because clients that wait for it use them at once.
     aggregation::run(cluster).await;
     made();
     aggregation::keep(cluster).await;

@@ -107,7 +107,7 @@ impl SecretProviders {
         Providers(vec![self.0.0[index].clone()])
     }
 
-    /// Those of `published` that are still right stay, since each encryption gives other bytes. None: a KMS plugin fails.
+    /// Returns an encrypted sample for each provider, or None if a KMS plugin fails. A sample in `published` that is still valid is kept, since each encryption gives other bytes.
     pub async fn samples(&self, published: &[Bytes]) -> Option<Vec<Bytes>> {
         let mut samples = Vec::new();
         for index in 0..self.0.0.len() {

@@ -11,7 +11,7 @@ use crate::encryption::Error;
 
 /// How every encrypted value begins, and no object does.
 pub(crate) const ENCRYPTED: &str = "k8s:enc:";
-/// Of a prefix in an error message.
+/// How many bytes of a stored value's prefix an error message shows at most.
 const SHOWN_BYTES: usize = 128;
 
 pub(super) enum Provider {

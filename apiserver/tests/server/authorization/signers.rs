@@ -1,4 +1,4 @@
-//! Who may request a pod's certificate, issue it, and publish a signer's ClusterTrustBundle.
+//! Tests who may request a pod's certificate, issue it, and publish a signer's ClusterTrustBundle.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use http::Method;

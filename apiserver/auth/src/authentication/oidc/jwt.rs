@@ -9,7 +9,7 @@ use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use clap::ValueEnum;
 use serde_json::Value;
 
-/// By how much the issuer's clock may be ahead, as in go-oidc 2, which upstream uses. Its version 3 allows five minutes.
+/// How far the issuer's clock may be ahead. The value is that of go-oidc 2, which upstream uses; its version 3 allows five minutes.
 const NOT_BEFORE_LEEWAY_SECONDS: f64 = 60.0;
 
 /// The JWT signature algorithms that upstream allows. Unsigned tokens and shared secrets are excluded.

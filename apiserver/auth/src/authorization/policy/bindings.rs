@@ -1,4 +1,4 @@
-//! Who has which of the first roles.
+//! The default bindings: which users, groups and service accounts have each default role.
 
 use apiserver_registry::user::User;
 use serde_json::{Value, json};

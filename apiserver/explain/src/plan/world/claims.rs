@@ -27,9 +27,9 @@ pub enum Provision {
 
 #[derive(Default)]
 pub struct Volumes {
-    /// Those without a claim, the smallest first. They are read when they are first needed.
+    /// The PersistentVolumes without a claim, the smallest first. They are read when they are first needed.
     free: Option<Vec<Value>>,
-    /// By claim.
+    /// The decisions made so far, keyed by PersistentVolumeClaim.
     decided: HashMap<Ref, Provision>,
 }
 
@@ -121,7 +121,7 @@ fn waits_for_a_pod(class: &Value) -> bool {
     class.text("volumeBindingMode") == "WaitForFirstConsumer"
 }
 
-/// By the rules of the PersistentVolume controller.
+/// Returns true if the volume can be bound to the claim, by the rules of the PersistentVolume controller.
 fn suits(volume: &Value, claim: &Value) -> bool {
     let (offered, asked) = (volume.sub("spec"), claim.sub("spec"));
     let (reserved, named) = (offered.sub("claimRef"), asked.text("volumeName"));

@@ -37,7 +37,7 @@ pub fn service(inquiry: &Inquiry, service: &Service) -> Finding {
     } else {
         Finding::fine("selects pods")
     };
-    // Of a load balancer without an address, the conflict has been told.
+    // If a load balancer without an address has been reported, that problem already covers the conflict.
     let is_told = finding.problems.iter().any(|problem| matches!(problem.cause, Cause::Network(NoAddress(_))));
     if let Some(conflict) = service.status.conditions.if_true(CONFLICT).filter(|_| !is_told) {
         finding.problems.insert(0, AddressTaken(conflict.message.clone()).of(service));

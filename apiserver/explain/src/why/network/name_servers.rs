@@ -1,4 +1,4 @@
-//! Who was asked for a name outside the cluster. The rules of `coredns-custom` are evaluated with the code of the nodes' DNS servers.
+//! Finds which DNS servers were queried for a name outside the cluster. The rules of `coredns-custom` are evaluated with the code of the nodes' DNS servers.
 
 use keelson_corefile::{NAME, NAMESPACE, Source};
 

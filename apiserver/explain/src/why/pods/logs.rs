@@ -52,7 +52,7 @@ fn hint(inquiry: &Inquiry, log: &str, pod: &Pod, container: &Container) -> Optio
     let says = |any: &str| any.split('|').any(|text| log.contains(text));
     let is_not_root = [security, &spec.security_context].iter().any(|it| it.run_as_user != 0 || it.run_as_non_root);
     let is_denied = says("permission denied") && is_not_root;
-    // In a network of its own, a pod may open any port unless it sets this sysctl.
+    // A pod with its own network namespace may bind any port, unless it sets this sysctl.
     let is_floor = |it: &Variable| it.name.ends_with("ip_unprivileged_port_start") && it.value != "0";
     let has_low_ports_closed = spec.host_network || spec.security_context.sysctls.iter().any(is_floor);
     let mut projections = spec.volumes.iter().flat_map(|volume| &volume.projected.sources);

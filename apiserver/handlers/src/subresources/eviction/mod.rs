@@ -72,7 +72,7 @@ impl From<StatusError> for Held {
 
 struct Eviction<'a> {
     cluster: &'a Cluster,
-    /// In the API server's name.
+    /// The request, sent under the API server's own identity.
     request: Request,
     options: Value,
 }

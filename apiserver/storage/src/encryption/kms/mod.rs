@@ -21,7 +21,7 @@ use crate::encryption::Error;
 /// As upstream, because a plugin may call a service that charges for each request.
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
 const UNHEALTHY_POLL_INTERVAL: Duration = Duration::from_secs(10);
-/// Of a seed that could not be decrypted.
+/// How long to wait before trying again to decrypt a seed.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// How long writes go on after the plugin last confirmed its key, as upstream.
 const SEED_LIFETIME: Duration = Duration::from_secs(180);

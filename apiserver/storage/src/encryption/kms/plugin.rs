@@ -14,7 +14,7 @@ use crate::endpoints::Connecting;
 
 pub type Annotations = BTreeMap<String, Vec<u8>>;
 
-/// Of a response, whose parts have far lower limits.
+/// The size limit of a response, in bytes. Its fields have far lower limits.
 const MESSAGE_LIMIT: usize = 1 << 20;
 
 #[derive(Message)]
