@@ -36,13 +36,13 @@ pub struct PodSpec {
     pub hostname: Option<String>,
     pub subdomain: Option<String>,
     pub termination_grace_period_seconds: Option<i64>,
-    /// In the cache, only until the pod has its node.
+    /// The cache keeps the affinity only until the pod has a node.
     pub affinity: Option<Box<Affinity>>,
     pub tolerations: Option<Arc<[Toleration]>>,
     pub containers: Vec<Container>,
     pub init_containers: Option<Vec<Container>>,
     pub resources: Resources,
-    /// In the cache, only those with a claim behind them.
+    /// The cache keeps only the volumes that are backed by a PersistentVolumeClaim.
     pub volumes: Option<Vec<Volume>>,
     pub resource_claims: Option<Box<[PodResourceClaim]>>,
 }
@@ -103,7 +103,7 @@ pub struct PodStatus {
     pub pod_ip: Option<String>,
     #[serde(rename = "podIPs")]
     pub pod_ips: Option<Vec<PodIP>>,
-    /// In the cache, those of [`STEPS`] only once the pod fails or is deleted.
+    /// The cache keeps the conditions in [`STEPS`] only once the pod fails or is deleted.
     pub conditions: Option<Vec<PodCondition>>,
     pub container_statuses: Option<Vec<ContainerStatus>>,
     pub init_container_statuses: Option<Vec<ContainerStatus>>,

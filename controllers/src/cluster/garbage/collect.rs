@@ -45,7 +45,7 @@ fn out_of_reach(reference: &OwnerReference, namespace: &str) -> String {
 #[derive(Default)]
 struct Known {
     graph: Graph,
-    /// By group and kind.
+    /// The served resource types, keyed by group and kind.
     served: BTreeMap<(String, String), Arc<ResourceType>>,
     absent: Absences,
 }

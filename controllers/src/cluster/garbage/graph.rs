@@ -1,4 +1,4 @@
-//! Who owns whom, over all kinds: built from what is observed, and nothing else.
+//! The ownership graph of the objects of all kinds, built only from what is observed.
 //!
 //! Every change names the objects that have to be examined because of it. An object that refers to an owner which was
 //! never observed is examined too: the owner may be absent, and only a live read can tell.

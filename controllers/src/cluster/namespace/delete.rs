@@ -74,7 +74,7 @@ async fn delete_kind(client: &Client, namespace: &Namespace, kind: &ResourceType
     let mut failure = None;
     loop {
         let listed = api.list(&page).await?;
-        // Of most kinds there is nothing.
+        // A namespace has no objects of most kinds.
         let is_empty = listed.items.is_empty() && listed.continue_token.is_empty() && page.continue_token.is_empty();
         if is_empty || !exists(client, namespace).await? {
             return Ok(Vec::new());

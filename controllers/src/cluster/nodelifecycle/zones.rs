@@ -13,7 +13,7 @@ use crate::objects::{meta, nodes};
 #[derive(Clone, Copy, Debug)]
 pub struct Pace {
     pub usual: f64,
-    /// In a large zone of which more than `unhealthy_share` is not ready. A small one stops.
+    /// The rate in a large zone where more than `unhealthy_share` of the nodes are not ready. In a small zone, evictions stop.
     pub in_trouble: f64,
     pub large_zone: usize,
     pub unhealthy_share: f64,

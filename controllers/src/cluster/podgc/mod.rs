@@ -64,7 +64,7 @@ impl Collector {
         }
     }
 
-    /// Of the nodes that are not known, those that have been so for long and are absent at the API server.
+    /// Returns the nodes in `unknown` that have been unknown for [`QUARANTINE`], and that the API server confirms to be absent.
     async fn gone_nodes(&mut self, unknown: HashSet<String>) -> HashSet<String> {
         self.unknown_since.retain(|node, _| unknown.contains(node));
         let mut gone = HashSet::new();

@@ -10,7 +10,7 @@ use super::components;
 use crate::framework::follow;
 use crate::objects::meta;
 
-/// Who holds a lock in the form of Endpoints is written in this annotation; there is no Service of the name.
+/// The annotation that names the holder of a leader election lock kept in Endpoints. Such Endpoints have no Service of their name.
 pub const LEADER: &str = "control-plane.alpha.kubernetes.io/leader";
 
 /// Queues the Endpoints whose Service went away while nobody watched.

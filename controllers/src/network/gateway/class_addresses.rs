@@ -16,7 +16,7 @@ use super::view::{INGRESS_PORTS, View};
 
 pub struct Classes<'a> {
     all: &'a [Arc<Class>],
-    /// Those of ours that have annotations about an address, or lack one.
+    /// Our IngressClasses that have annotations about an address, or that lack an address.
     classes: Vec<&'a Class>,
     objects: &'a Objects,
 }

@@ -37,7 +37,7 @@ impl Used {
         used.flat_map(|(policy, _)| &policy.validation.authorities)
     }
 
-    /// Of those whose stored one is not right.
+    /// Returns the new status of each policy whose stored status is out of date.
     pub fn status<'a>(&'a self, view: &'a View) -> impl Iterator<Item = (&'a Policy, Value)> {
         self.all.iter().filter_map(|(policy, gateways)| {
             let (rejected, unresolved) = if gateways.is_empty() { (None, None) } else { self.problems(policy, view) };
@@ -90,7 +90,7 @@ impl Used {
     }
 }
 
-/// By the table, which has only the references that are permitted.
+/// Maps each Service to the Gateways that route to it. This reads the routing table, which has only the permitted references.
 fn gateways_by_service(plan: &Plan) -> HashMap<&ObjectKey, BTreeSet<&ObjectKey>> {
     let all = plan.gateways.iter().map(|report| &report.gateway);
     let gateways: HashMap<_, _> = all.map(|it| (&it.origin.key, it.parent.as_ref().unwrap_or(&it.meta.key))).collect();

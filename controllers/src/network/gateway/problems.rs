@@ -21,7 +21,7 @@ const MAX_PROBLEMS_PER_OBJECT: usize = 24;
 const MINOR: [&str; 5] =
     ["UnsupportedAnnotation", "InvalidAnnotation", "BackendNotFound", "ChallengeNotRemoved", "CertManagerNotInstalled"];
 
-/// By the UID of each Ingress that is not served as it is written, the reason of the first problem.
+/// The reason of the first problem of each Ingress that is not served as it is written, keyed by UID.
 pub type Faults = HashMap<Box<str>, &'static str>;
 
 /// What is known of those who provide certificates.

@@ -118,8 +118,7 @@ pub fn secrets(needed: &Needed, view: &View, state: &State, reservations: &Reser
     wanted
 }
 
-/// Of the contested hosts, as many of each owner as fit. Tenants decide how many there are, and the state must stay writable. A host
-/// that is left out is decided by the dates of its claims after a restart.
+/// Returns the owners of contested hosts, with as many hosts of each owner as fit. Tenants decide how many there are, and the state must stay writable. After a restart, a host that was left out is decided by the dates of its claims.
 pub fn owners(plan: &Plan) -> BTreeMap<String, String> {
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
     let mut in_turns: Vec<_> = plan

@@ -37,7 +37,7 @@ use super::{services, status};
 use crate::framework::{Context, Error, Reconciler};
 use crate::objects::definitions::Definition;
 
-/// Of each sort in one round, so that a new certificate does not wait for the status of thousands of Ingresses.
+/// The most writes of each sort (published objects, statuses) in one round, so that a new certificate does not wait for the status of thousands of Ingresses.
 const MAX_WRITES: usize = 256;
 /// The CustomResourceDefinition by which cert-manager is known to be installed.
 const CERT_MANAGER: &str = "certificates.cert-manager.io";

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use super::conditions::{Conditions, entries};
 use super::view::View;
 
-/// By the names of Gateway API's conformance suite, sorted.
+/// The supported features, under their names in Gateway API's conformance suite, sorted.
 const FEATURES: [&str; 36] = [
     "BackendTLSPolicy",
     "BackendTLSPolicySANValidation",

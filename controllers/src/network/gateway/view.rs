@@ -54,7 +54,7 @@ impl Offer {
 pub struct View {
     /// A node has a cloud provider.
     pub has_cloud: bool,
-    /// In the order of the nodes' names.
+    /// What each node offers, sorted by node name.
     pub offers: Vec<Offer>,
     pub services: Snapshot<Service>,
     /// None while there is nothing to serve.
@@ -64,7 +64,7 @@ pub struct View {
 }
 
 impl View {
-    /// Of the nodes that serve all of those ports that any node serves.
+    /// Returns the external addresses of the nodes that serve all of `ports`. A port that no node serves is ignored.
     pub fn addresses(&self, ports: &[ListenerPort]) -> Vec<IpAddr> {
         let open: Vec<ListenerPort> = ports.iter().copied().filter(|port| self.is_open(*port)).collect();
         let serving =

@@ -48,14 +48,14 @@ fn may_share(one: &Service, other: &Service) -> bool {
         && plan::shared_port(own, others).is_none()
 }
 
-/// Of its claim to the addresses of a family in its status. Whoever writes another's address there comes later.
+/// Returns the rank of a Service's claim to the addresses of one IP family in its status. A Service that writes another's address there ranks later.
 fn holding(service: &Service, ipv6: bool) -> Rank {
     let (record, present) = (Record::of(&service.metadata), plan::present(service));
     let present = present.iter().filter_map(|text| text.parse::<IpAddr>().ok()).filter(|it| it.is_ipv6() == ipv6);
     Rank::inheritable(present.map(|address| record.since(&names::balancer_ip(address))).max().unwrap_or_default())
 }
 
-/// Of its claim to an address that it does not have yet.
+/// Returns the rank of a Service's claim to an address that it does not have yet.
 fn asking(service: &Service) -> Rank {
     Rank::asked(Record::of(&service.metadata).since(names::LOAD_BALANCER).and(Request::of(service).since))
 }

@@ -73,7 +73,7 @@ pub fn conflict_of(service: &Service) -> Option<&str> {
     all.iter().find(|condition| condition.type_ == CONFLICT).map(|condition| condition.message.as_str())
 }
 
-/// Those of other controllers stay as they are.
+/// Returns the Service's conditions, with the conflict condition set or removed. The conditions of other controllers stay as they are.
 fn conditions(service: &Service, conflict: Option<String>) -> Value {
     let all = service.status.iter().flat_map(|status| status.conditions.iter().flatten());
     let others = all.filter(|condition| condition.type_ != CONFLICT).map(|condition| json!(condition));

@@ -9,7 +9,7 @@ use keelson_routing::published::{LABEL, NAMESPACE, SOURCE};
 
 use crate::objects::meta;
 
-/// Those that MetalLB and kube-vip write themselves.
+/// The annotations that MetalLB and kube-vip write themselves.
 const WRITTEN_BY_THEM: [&str; 4] = ["ip-allocated-from-pool", "vipHost", "hwaddr", "requestedIP"];
 
 #[derive(Default)]

@@ -49,9 +49,9 @@ pub struct Attachments {
     pub volumes: Informer<PersistentVolume>,
     pub drivers: Informer<CSIDriver>,
     pub attachments: Informer<VolumeAttachment>,
-    /// By disk, the attachment that was asked for last, until the cache shows it.
+    /// The VolumeAttachment that was requested last for each disk, until the cache shows it.
     asked: Mutex<HashMap<String, String>>,
-    /// By attachment, since when no pod wants it.
+    /// The time since which no pod needs a VolumeAttachment, keyed by its name.
     unwanted: Mutex<HashMap<String, Instant>>,
     /// The attachments that were not in use when their Node was deleted.
     pub left_free: Mutex<HashSet<String>>,

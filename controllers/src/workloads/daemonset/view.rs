@@ -18,7 +18,7 @@ pub struct View<'a> {
     pub by_node: BTreeMap<&'a str, Vec<&'a Arc<Pod>>>,
     /// All nodes, with what they are to the set.
     pub nodes: BTreeMap<&'a str, Verdict>,
-    /// Of the present template.
+    /// The hash of the current pod template.
     pub hash: &'a str,
     pub now: Timestamp,
 }

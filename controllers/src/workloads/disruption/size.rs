@@ -58,7 +58,7 @@ impl Sizes {
 
     /// The sum over the controllers of these pods.
     pub async fn of(&self, pods: &[Arc<Pod>]) -> Result<Size, Error> {
-        // By the uid of the controller that a pod names; a Deployment's ReplicaSets have the same scale.
+        // Scales are keyed by the UID of the controller that a pod names. A Deployment's ReplicaSets have the same scale.
         let mut seen: HashMap<&str, Scale> = HashMap::new();
         let mut has_unmanaged = false;
         for pod in pods {
@@ -77,7 +77,7 @@ impl Sizes {
         Ok(Size { pods, has_unmanaged })
     }
 
-    /// Who scales the pods of this owner, and the replicas that it is asked for.
+    /// Returns the controller that scales this owner's pods, and its desired number of replicas.
     async fn scale(&self, namespace: &str, owner: &OwnerReference) -> Result<Option<Scale>, Error> {
         let group = owner.api_version.split_once('/').map_or("", |(group, _)| group);
         Ok(match (group, owner.kind.as_str()) {

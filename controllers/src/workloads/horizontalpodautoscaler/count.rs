@@ -18,14 +18,14 @@ pub struct Sample {
     pub window: Duration,
 }
 
-/// By the name of the pod.
+/// The metric's samples, keyed by pod name.
 pub type Samples = BTreeMap<String, Sample>;
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum Aim {
     /// Percent of what the pods request.
     Utilization { percent: i32, requests: BTreeMap<String, i64> },
-    /// Of each pod, in thousandths.
+    /// The target average value per pod, in thousandths.
     Average(i64),
 }
 

@@ -24,7 +24,7 @@ pub struct Scaled<'a> {
     /// As in a query.
     pub selector: &'a str,
     pub replicas: i32,
-    /// Those that there are, whatever is asked for.
+    /// The number of replicas that exist, regardless of the desired number.
     pub present: i32,
     pub pods: &'a [Arc<Pod>],
     pub timeout: Tolerances,

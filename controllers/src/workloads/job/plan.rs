@@ -158,7 +158,7 @@ fn surplus(view: &View<'_>, facts: &Facts, count: usize) -> Vec<Arc<Pod>> {
         let mut best = BTreeMap::new();
         for pod in active.drain(..) {
             match pod::index(&pod, by_index.completions) {
-                // Those that cost least come first, so the last one is the one to keep.
+                // The pods that are cheapest to delete come first, so the last one of an index is the one to keep.
                 Some(index) => surplus.extend(best.insert(index, pod)),
                 None => surplus.push(pod),
             }

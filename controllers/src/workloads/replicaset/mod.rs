@@ -26,7 +26,7 @@ pub const ENTRY: Entry = Entry {
 /// A kind that keeps up a number of equal pods: a ReplicaSet, or what can be seen as one.
 pub trait Replicated: Workload {
     const CONTROLLER: &'static str;
-    /// Who tells its events.
+    /// The component name under which this controller reports events.
     const REPORTER: &'static str;
 
     fn as_set(&self) -> Cow<'_, ReplicaSet>;

@@ -1,4 +1,4 @@
-//! Who a pod of a StatefulSet is: its name with its ordinal, what follows from it, and its revision.
+//! The identity of a StatefulSet's pod: its name with its ordinal, what follows from that name, and its revision.
 
 use k8s_openapi::api::apps::v1::{ControllerRevision, StatefulSet};
 use k8s_openapi::api::core::v1::PodTemplateSpec;

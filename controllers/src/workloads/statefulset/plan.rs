@@ -74,7 +74,7 @@ impl View<'_> {
         self.spec.ordinals.as_ref().and_then(|ordinals| ordinals.start).unwrap_or(0)
     }
 
-    /// Those that are to have a pod.
+    /// Returns the ordinals that should have a pod.
     pub fn ordinals(&self) -> Range<i32> {
         self.first_ordinal()..self.first_ordinal().saturating_add(self.spec.replicas.unwrap_or(1))
     }
@@ -204,7 +204,7 @@ fn steps(view: &View<'_>) -> Vec<Step> {
         }
         steps.extend(identity::repaired(pod, *ordinal).map(|pod| Step::Update(Arc::new(pod))));
     }
-    // In order, all replicas are available here. A condemned pod may go although it is not, if it is the lowest such one.
+    // With `OrderedReady`, all replicas are available at this point. An unavailable condemned pod may still be deleted if it is the lowest such pod.
     let first_unavailable = condemned.iter().rev().find(|pod| !view.is_available(pod));
     for pod in &condemned {
         let is_leaving = pod.metadata.deletion_timestamp.is_some();

@@ -5,7 +5,7 @@ use keelson_process::BoxError;
 use super::http::Rejection;
 
 const MAX_MESSAGE_BYTES: usize = 600;
-/// Of a run of base64 that is taken for a key or a token. ACME's tokens have at least 128 bits.
+/// The minimum length of a run of base64 characters that is taken for a key or a token. ACME's tokens have at least 128 bits.
 const MIN_KEY_LENGTH: usize = 22;
 
 /// The server's response, if the error is one.

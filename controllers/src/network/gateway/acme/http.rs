@@ -52,7 +52,7 @@ impl Http {
         Ok(Http { client, retry_after: Arc::default() })
     }
 
-    /// Of the last response.
+    /// Returns the time that the last response's `Retry-After` header names.
     pub fn retry_after(&self) -> Option<Time> {
         *self.retry_after.lock()
     }

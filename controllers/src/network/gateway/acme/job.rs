@@ -13,7 +13,7 @@ use super::dns::Pace;
 use super::record::{Record, Records};
 use super::settings::Settings;
 
-/// By all jobs.
+/// The state that all jobs share.
 pub struct Shared {
     pub watcher: Watcher,
     pub events: EventRecorder,
@@ -26,7 +26,7 @@ pub struct Shared {
 }
 
 pub struct Job {
-    /// Of its record.
+    /// The name of the job's record.
     pub name: String,
     pub settings: Arc<Settings>,
     pub shared: Arc<Shared>,

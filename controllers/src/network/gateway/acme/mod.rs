@@ -65,7 +65,7 @@ pub struct Acme {
     tasks: Tasks,
 }
 
-/// Of one round.
+/// The result of one round.
 #[derive(Default)]
 pub struct Outcome {
     pub problems: Problems,

@@ -14,7 +14,7 @@ use super::settings::Server;
 use super::time::Time;
 use crate::network::gateway::secrets::{Leaf, ORDERED, Secret};
 
-/// Of each object that asks for certificates.
+/// The problems of each object that requests certificates.
 #[derive(Default)]
 pub struct Problems(HashMap<Arc<Origin>, Vec<Problem>>);
 
@@ -56,7 +56,7 @@ impl Destination<'_> {
     }
 }
 
-/// By the names of records. One without a destination is wanted all the same.
+/// The destinations of each record, keyed by record name. A record without a destination is still wanted.
 pub type Needs<'a> = BTreeMap<String, Vec<Destination<'a>>>;
 
 pub fn of<'a>(

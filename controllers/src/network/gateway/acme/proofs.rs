@@ -16,7 +16,7 @@ const PROPAGATION: Duration = Duration::from_secs(2);
 /// A host that can fall back to DNS-01 waits this long for a node to open port 80, which may never happen.
 const PORT_TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_PROOF_LENGTH: usize = 256;
-/// Of one record, with those of earlier orders that could not be removed.
+/// The most TXT records that one record tracks, including those of earlier orders that could not be removed.
 const MAX_TXT: usize = 4 * MAX_HOSTS;
 
 fn challenge_type(proof: &Proof) -> (ChallengeType, &'static str) {

@@ -37,7 +37,7 @@ pub struct Record {
     pub certificate: Option<Kept>,
     /// The responses to HTTP-01 challenges, by their tokens.
     pub tokens: BTreeMap<String, String>,
-    /// Those that may exist.
+    /// The TXT records that may exist at a DNS provider.
     pub txt: BTreeSet<Txt>,
     /// Since when HTTP-01 has been failing, for hosts that may use DNS-01 instead.
     pub http_failing_since: BTreeMap<String, Time>,
@@ -87,7 +87,7 @@ pub struct Txt {
 #[serde(default)]
 pub struct Failure {
     pub why: String,
-    /// In a row.
+    /// The number of consecutive failures.
     pub count: usize,
     /// The end of the back-off, which holds for as long as `inputs` are the same.
     pub until: Time,
@@ -132,7 +132,7 @@ impl Records {
         self.lock().get(name).cloned().unwrap_or_default()
     }
 
-    /// In memory. [`Records::save`] stores it.
+    /// Changes a record in memory only. [`Records::save`] stores it.
     pub fn change(&self, name: &str, change: impl FnOnce(&mut Record)) {
         if let Some(record) = self.lock().get_mut(name) {
             change(record);

@@ -137,7 +137,7 @@ fn no_provider(settings: &Settings) -> String {
 struct Owners<'a> {
     /// Any at the nodes' addresses: each knows the owners of all names.
     frontend: Option<&'a Frontend>,
-    /// By what follows the first label: the namespaces of such hosts, each with the one whose certificate it may use.
+    /// The namespaces that have hosts directly below a domain, keyed by that domain. Each comes with the namespace whose certificate it may use.
     below: HashMap<&'a str, HashSet<(&'a str, Option<&'a str>)>>,
 }
 

@@ -22,7 +22,7 @@ pub struct Round<'a> {
     pub renewals: &'a Renewals,
     pub problems: Problems,
     pub now: Time,
-    /// Of the next round. At most an hour away, because a timer does not see the clock being set.
+    /// The time of the next round. It is at most an hour away, because a timer does not notice when the clock is set.
     pub next: Time,
 }
 

@@ -14,7 +14,7 @@ const FIRST_BACKOFF_WITH_RETRY_AFTER: Time = 2;
 const LAST_BACKOFF: Time = 6 * HOUR;
 /// A certificate is put back if its Secret goes sooner than this, as it does where a tool prunes what it does not know.
 const KEPT_AFTER_STORING: Time = HOUR;
-/// In which Let's Encrypt counts an account's orders.
+/// The time window in which Let's Encrypt counts an account's orders.
 pub const ORDER_WINDOW: Time = 3 * HOUR;
 
 /// Jobs that run at once. Half of them are kept for namespaces that have none running.
@@ -104,7 +104,7 @@ pub fn remembered_until(record: &Record) -> Time {
 #[derive(Default)]
 pub struct Usage {
     orders: HashMap<String, Vec<Time>>,
-    /// By namespace and domain: the certificates for new sets of hosts. Renewals do not count, as at Let's Encrypt.
+    /// The times of certificates for new sets of hosts, keyed by namespace and domain. Renewals do not count, as at Let's Encrypt.
     certificates: HashMap<(String, String), Vec<Time>>,
 }
 
@@ -166,7 +166,7 @@ fn domains(record: &Record) -> BTreeSet<&str> {
     hosts.map(|host| host.rmatch_indices('.').nth(1).map_or(&**host, |(dot, _)| &host[dot + 1..])).collect()
 }
 
-/// Who runs how many jobs.
+/// Counts the running jobs, for each namespace and in total.
 #[derive(Default)]
 pub struct Slots {
     running: HashMap<String, usize>,

@@ -77,7 +77,7 @@ impl Server {
         })
     }
 
-    /// Of the Secret with the account's key. It has no label, so nodes cannot read it.
+    /// Returns the name of the Secret with the account's key. That Secret has no label, so nodes cannot read it.
     pub fn account_name(&self) -> String {
         let identity = format!("{} {}", self.directory, self.email.as_deref().unwrap_or_default());
         format!("keelson-acme-account-{}", hex::encode(&Sha256::digest(identity)[..8]))

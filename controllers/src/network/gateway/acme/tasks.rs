@@ -43,7 +43,7 @@ pub struct Pause {
 
 #[derive(Default)]
 pub struct Tasks {
-    /// By the names of records.
+    /// The running jobs, keyed by record name.
     running: HashMap<String, Running>,
     pauses: HashMap<(String, Step), Pause>,
     /// When each namespace last had a job started.

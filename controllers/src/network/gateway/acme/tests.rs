@@ -1,4 +1,4 @@
-//! Who gets which names, and what is done when.
+//! Tests of which namespace gets certificates for which names, and of when each step runs.
 
 use std::collections::BTreeMap;
 

@@ -64,7 +64,7 @@ fn planned(spec: &StatefulSetSpec, pods: &str) -> (String, StatefulSetStatus) {
 #[test]
 fn steps() {
     let table = [
-        // In order: one at a time, each when those before it are available.
+        // `OrderedReady` handles one pod at a time, each when the pods before it are available.
         (spec(3), "", "+0b"),
         (spec(3), "0b.", ""),
         (spec(3), "0b+", "+1b"),
@@ -74,7 +74,7 @@ fn steps() {
         (spec(1), "0b+ 1b+ 2b+", "-2"),
         (spec(1), "0b+ 1b+ 2b-", ""),
         (spec(1), "0b. 1b+ 2b+", ""),
-        // Of several that are not ready, the lowest goes first.
+        // Among several pods that are not ready, the lowest ordinal goes first.
         (spec(1), "0b+ 1b. 2b.", ""),
         (spec(1), "0b+ 1b+ 2b.", "-2"),
         // Updates begin at the highest ordinal.
@@ -84,7 +84,7 @@ fn steps() {
         (rolling(spec(3), 2, 1), "0a+ 1a+ 2b+", ""),
         (rolling(spec(3), 2, 1), "1a+ 2b+", "+0a"),
         (rolling(spec(3), 0, 2), "0a+ 1a+ 2a+", "-2 -1"),
-        // In parallel.
+        // These cases have the pod management policy `Parallel`.
         (parallel(spec(3)), "1b.", "+0b +2b"),
         (parallel(spec(1)), "0b+ 1b+ 2b. 3b-", "-2 -1"),
         (parallel(rolling(spec(4), 0, 2)), "0a+ 1a+ 2a+ 3b.", "-2"),

@@ -77,7 +77,7 @@ impl Zone<'_> {
         Ok(())
     }
 
-    /// By its value, because the response with its ID may have been lost.
+    /// Deletes a TXT record. It is looked up by its value, because the response with its ID may have been lost.
     pub async fn remove(&self, txt: &Txt) -> Result<(), BoxError> {
         for record in self.find(txt).await? {
             self.call(Method::DELETE, &format!("/zones/{}/dns_records/{}", self.id, id(&record)?), None).await?;

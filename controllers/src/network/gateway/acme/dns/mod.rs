@@ -30,7 +30,7 @@ const MAX_NAME_SERVERS: usize = 16;
 
 /// What one Secret says.
 pub struct Provider {
-    /// Of the Secret.
+    /// The name of the Secret.
     pub name: String,
     /// It proves these, and all names below them.
     pub domains: Vec<String>,
@@ -39,7 +39,7 @@ pub struct Provider {
 
 struct Access {
     api: Api,
-    /// Those that must show a record before the ACME server validates it, each with its port. Empty for the zone's own.
+    /// The name servers that must serve a record before the ACME server validates it, each with its port. Empty means the zone's own.
     name_servers: Vec<String>,
     skips_http: bool,
 }

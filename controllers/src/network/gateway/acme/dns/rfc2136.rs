@@ -16,7 +16,7 @@ use crate::network::gateway::acme::credentials::{Credentials, base64_of};
 use crate::network::gateway::acme::record::Txt;
 use crate::network::gateway::acme::time;
 
-/// By how many seconds the clocks may differ, as the RFC recommends.
+/// The TSIG fudge: how many seconds the clocks may differ. The value is the one that the RFC recommends.
 const FUDGE: u16 = 300;
 /// Where a message's header has the number of additional records, of which the signature is the last.
 const ADDITIONAL_COUNT: std::ops::Range<usize> = 10..12;
