@@ -50,7 +50,7 @@ impl BindFailure {
 #[derive(Clone)]
 pub(crate) struct Outcomes {
     client: Client,
-    /// Of each profile.
+    /// An event recorder for each profile.
     recorders: Arc<BTreeMap<Arc<str>, EventRecorder>>,
     slots: Arc<Semaphore>,
     counts: Counts,

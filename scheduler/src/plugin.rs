@@ -1,6 +1,6 @@
 //! The filter plugins, by upstream's names.
 
-/// In the order in which they filter.
+/// The filter plugins, in the order in which they run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Plugin {
     NodeUnschedulable,

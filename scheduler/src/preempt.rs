@@ -19,8 +19,7 @@ const NOT_HELPFUL: &str = "Preemption is not helpful for scheduling";
 const NO_VICTIMS: &str = "No preemption victims found for incoming pod";
 /// Nodes on which victims are looked for: a tenth of all, and of small clusters so many.
 const MIN_NODES: usize = 100;
-/// In a larger cluster so many do, once one of them breaks no budget and costs only pods of the lowest priority there is. Other nodes
-/// could be better only by the number and age of their victims.
+/// In a cluster of more than [`MIN_NODES`] nodes, the search stops at this many candidates, once one of them violates no PodDisruptionBudget and costs only pods of the lowest priority there is. Other nodes could be better only by the number and age of their victims.
 const FEW: usize = 10;
 
 /// A node on which room can be made.
@@ -35,7 +34,7 @@ pub struct Candidate {
 #[derive(Clone, Debug)]
 pub(crate) struct Offer {
     pub candidate: Candidate,
-    /// Of disruption budgets.
+    /// The number of PodDisruptionBudget violations.
     pub violations: usize,
     /// All pods of the node.
     pub residents: Vec<Arc<PodInfo>>,
@@ -157,7 +156,7 @@ struct Search<'a> {
     rivals: BTreeSet<ObjectKey>,
     /// As it was, after each node.
     prepared: Prepared,
-    /// Of the last node.
+    /// The victims on the node that was tried last.
     victims: Vec<&'a Arc<PodInfo>>,
 }
 
@@ -182,7 +181,7 @@ impl<'a> Search<'a> {
             lower.iter().for_each(|other| self.prepared.shift(cluster, other, node, 1));
             return Err(rejection);
         }
-        // In this order they are let stay.
+        // Pods are reprieved in this order.
         by_importance(&mut lower);
         let protected = cluster.protected_first(&mut lower);
         self.victims.clear();

@@ -24,12 +24,12 @@ pub struct Weights {
 /// Which nodes `NodeResourcesFit` likes better.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Packing {
-    /// Those with more left.
+    /// Prefers nodes with more free resources.
     #[default]
     LeastAllocated,
-    /// Those with less left, so that others stay empty.
+    /// Prefers nodes with fewer free resources, so that other nodes stay empty.
     MostAllocated,
-    /// By straight lines through these points: per cent taken, ascending, and a score up to 100.
+    /// Scores by linear interpolation between these points. Each is a utilization in per cent, ascending, and a score up to 100.
     RequestedToCapacityRatio(Vec<(i64, i64)>),
 }
 
@@ -43,7 +43,7 @@ pub struct Profile {
     /// The resources that count in packing, with their weights. Empty: CPU and memory, alike.
     pub packed: Vec<(String, i64)>,
     pub preempts: bool,
-    /// Of all nodes, in per cent, so many that do are enough to choose from; 0: as upstream works it out.
+    /// `percentageOfNodesToScore`: the search stops once this percentage of all nodes is found feasible. 0 selects upstream's formula.
     pub enough: u8,
     /// Resources that somebody else sees to.
     pub ignored: BTreeSet<String>,
@@ -80,7 +80,7 @@ impl Profile {
         }
     }
 
-    /// Of pods that are no scheduler's business any more.
+    /// Returns the default profile, which applies to pods that no scheduler handles any more.
     pub fn usual() -> &'static Profile {
         static USUAL: LazyLock<Profile> = LazyLock::new(|| Profile::named(DEFAULT_NAME));
         &USUAL

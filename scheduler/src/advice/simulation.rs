@@ -18,7 +18,7 @@ use crate::filters::volumes;
 use crate::preempt::make_room;
 use crate::profile::Profiles;
 
-/// Of the pods that wait in the real cluster, the first so many compete in the simulation. Each costs an evaluation of every node.
+/// How many of the real cluster's pending pods compete in the simulation, taken from the front. Each costs an evaluation of every node.
 const MAX_COMPETITORS: usize = 100;
 const MAX_ROUND_TIME: Duration = Duration::from_secs(20);
 

@@ -33,7 +33,7 @@ impl Budget {
     }
 }
 
-/// Of pods that would go in this order, brings those to the front whose budgets that breaks, and counts them.
+/// Moves to the front the pods whose eviction, in the given order, would violate a PodDisruptionBudget, and returns their number.
 pub(super) fn protected_first(budgets: &BTreeMap<ObjectKey, Budget>, pods: &mut Vec<&Arc<PodInfo>>) -> usize {
     if budgets.is_empty() {
         return 0;

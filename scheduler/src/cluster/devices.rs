@@ -25,7 +25,7 @@ pub struct Devices {
     pub taint_rules: Vec<Arc<DeviceTaintRule>>,
     claims: HashMap<ObjectKey, Arc<ResourceClaim>>,
     pending: HashMap<ObjectKey, Pending>,
-    /// By the ID of a pool, then by the name of a device. Only devices in use are here.
+    /// The usage of each device, keyed by pool ID and then by device name. Only devices in use are here.
     usage: HashMap<String, HashMap<String, Usage>>,
 }
 
@@ -34,7 +34,7 @@ pub struct Devices {
 pub struct Usage {
     pub exclusive: i32,
     shares: i32,
-    /// By the shares, of each capacity.
+    /// How much of each capacity the shares consume.
     pub consumed: BTreeMap<String, Quantity>,
 }
 

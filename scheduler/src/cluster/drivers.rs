@@ -13,20 +13,20 @@ use super::NodeInfo;
 struct Room {
     class: String,
     nodes: Selector,
-    /// Of one volume.
+    /// The size of the largest volume that can be provisioned.
     size: Quantity,
 }
 
 #[derive(Default)]
 pub struct Drivers {
-    /// Those that publish their room.
+    /// The names of the drivers that publish their storage capacity.
     publishing: HashSet<String>,
     /// The drivers with `preventPodSchedulingIfMissing`.
     required: HashSet<String>,
     /// The names of the registered drivers, by node.
     installed: HashMap<String, Vec<String>>,
     rooms: HashMap<ObjectKey, Room>,
-    /// By node: drivers with the most volumes that they attach there.
+    /// The most volumes that each driver can attach to a node, keyed by node name.
     limits: HashMap<String, Vec<(String, usize)>>,
 }
 

@@ -29,9 +29,9 @@ pub struct Pod {
     pub status: PodStatus,
     /// Its `spec.resourceClaims`, until it has its node.
     pub(super) resource_claims: Box<[Reference]>,
-    /// Of a bound pod in the cache, in the place of its containers' resources: what [`Pod::requests`] returns.
+    /// What [`Pod::requests`] returns. A bound pod in the cache keeps these sums instead of its containers' resources.
     summed: Option<[Resources; 2]>,
-    /// In the scheduler's cache, in the place of those in `metadata`: what [`Pod::labels`] returns.
+    /// What [`Pod::labels`] returns. A pod in the scheduler's cache keeps its labels here instead of in `metadata`.
     shared_labels: Option<Arc<Labels>>,
 }
 

@@ -84,7 +84,7 @@ pub struct PodInfo {
     device_classes: Box<[(String, String)]>,
     /// It stands for the pod that would replace a bound one, and so does not have that pod's claim for extended resources.
     pub(crate) is_successor: bool,
-    /// Of a pod that has left the queue to be bound.
+    /// When the pod's scheduling attempts began. It is set once the pod has left the queue to be bound.
     pub(crate) began: OnceLock<Began>,
 }
 

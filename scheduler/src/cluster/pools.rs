@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use k8s_openapi::api::resource::v1::{Device, DeviceAttribute, ResourceSlice, ResourceSliceSpec};
 use keelson_cel::device::{self as cel, Attribute};
 
-/// In the place of a node's name, for slices that are not of one node.
+/// The key that replaces a node name for ResourceSlices that are not local to one node.
 const SHARED: &str = "";
 
 /// `driver/pool`. A driver's name has no slash.
@@ -17,9 +17,9 @@ pub fn pool_id(driver: &str, pool: &str) -> String {
 #[derive(Default)]
 pub struct Pools {
     pools: HashMap<String, Pool>,
-    /// By the name of a slice.
+    /// The pool of each ResourceSlice, keyed by slice name.
     pool_of_slice: HashMap<String, String>,
-    /// By the name of a node, or [`SHARED`].
+    /// The pools of each node, keyed by node name or [`SHARED`].
     pools_of_node: HashMap<String, BTreeSet<String>>,
 }
 
@@ -89,7 +89,7 @@ fn node_of(slice: &ResourceSliceSpec) -> &str {
 }
 
 impl Pool {
-    /// Those of the newest generation, in the order of their names.
+    /// Returns the slices of the newest generation, sorted by name.
     pub fn slices(&self) -> impl Iterator<Item = &Slice> {
         let newest = self.slices.values().map(|slice| slice.spec().pool.generation).max();
         self.slices.values().filter(move |slice| Some(slice.spec().pool.generation) == newest)

@@ -36,7 +36,7 @@ pub struct ClusterState {
     census: Census,
     /// On how many nodes each image is.
     image_nodes: HashMap<String, usize>,
-    /// Of the nodes that exist, in order.
+    /// The names of the nodes that exist, sorted.
     names: Vec<String>,
     /// Pods for which room is being made on a node.
     nominated: HashMap<ObjectKey, String>,
@@ -159,7 +159,7 @@ impl ClusterState {
         self.nodes.get(name).filter(|node| node.node.is_some())
     }
 
-    /// Of the pods on nodes.
+    /// Returns the lowest priority among the pods on nodes.
     pub(crate) fn lowest_priority(&self) -> Option<i32> {
         self.priorities.keys().next().copied()
     }

@@ -15,11 +15,11 @@ pub type Namespaces = HashMap<String, BTreeMap<String, String>>;
 /// Which pods count.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Subject {
-    /// Those that all of these terms mean.
+    /// The pods that match all of these terms.
     Meant(Vec<AffinityTerm>),
-    /// Those that have this term, to keep others away.
+    /// The pods that have this anti-affinity term.
     Avoiding(AffinityTerm),
-    /// Those of the controller with this uid that are not leaving.
+    /// The pods of the controller with this UID that are not terminating.
     Siblings(String),
     Spread(Box<Spread>),
 }

@@ -28,7 +28,7 @@ use request::Request;
 use search::Search;
 
 pub const NOT_AVAILABLE: &str = "resourceclaim not available on the node";
-/// Of a claim's `status.reservedFor`.
+/// The most entries in a ResourceClaim's `status.reservedFor`.
 const MAX_CONSUMERS: usize = 256;
 /// Steps of the search and units of CEL cost that one attempt may take on all nodes together. No other pod is placed meanwhile.
 const ATTEMPT_BUDGET: u64 = 10_000_000;
@@ -37,7 +37,7 @@ const ATTEMPT_BUDGET: u64 = 10_000_000;
 pub struct Demand {
     allocated: Vec<Arc<ResourceClaim>>,
     unallocated: Vec<Arc<ResourceClaim>>,
-    /// Of the unallocated claims, in their order.
+    /// The requests of the unallocated claims, in the order of the claims.
     requests: Vec<Request>,
     extended: Option<Extended>,
     /// The claim for extended resources that an earlier attempt has created. It is among the claims above.

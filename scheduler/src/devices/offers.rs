@@ -15,7 +15,7 @@ pub type CounterId<'a> = (&'a str, &'a str, &'a str);
 
 #[derive(Default)]
 pub struct Offers<'a> {
-    /// In the order of their pools, slices and positions in those, which is the order of preference.
+    /// The devices, sorted by pool, slice and position in the slice, which is the order of preference.
     pub devices: Vec<Offer<'a>>,
     /// What the devices in use have left.
     pub counters: HashMap<CounterId<'a>, Quantity>,

@@ -34,7 +34,7 @@ pub struct Alternative {
     pub has_admin_access: bool,
     pub tolerations: Option<Vec<DeviceToleration>>,
     pub capacity: BTreeMap<String, Quantity>,
-    /// Those of the claim that apply to it, by their index there.
+    /// The claim's constraints that apply to this alternative, keyed by their index in the claim.
     pub constraints: BTreeMap<usize, Constraint>,
 }
 

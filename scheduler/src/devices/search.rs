@@ -12,11 +12,11 @@ use super::offers::{CounterId, Offer, Offers};
 use super::request::{Alternative, Request};
 use crate::cluster::{Devices, NodeInfo, PoolState, amount};
 
-/// Of an allocation's `results`.
+/// The most entries in an allocation's `results`.
 const MAX_DEVICES_OF_CLAIM: usize = 32;
 /// It bounds the depth of the recursion.
 const MAX_DEVICES_OF_POD: usize = 256;
-/// Of `firstAvailable`.
+/// The most entries in a request's `firstAvailable`.
 const MAX_ALTERNATIVES: usize = 8;
 /// The part of an attempt's budget that one node may take, so that a hopeless node does not keep the pod from the next.
 const NODE_BUDGET: u64 = 1_000_000;
@@ -24,7 +24,7 @@ const NODE_BUDGET: u64 = 1_000_000;
 /// A device that an alternative selects.
 pub struct Candidate<'a> {
     pub offer: Offer<'a>,
-    /// Of each capacity, if the device is shared.
+    /// How much of each capacity the request would consume, if the device is shared.
     pub share: Option<BTreeMap<&'a str, Quantity>>,
     counters: Vec<(CounterId<'a>, Quantity)>,
 }
@@ -45,7 +45,7 @@ pub struct Pick<'a> {
 pub struct Search<'a> {
     requests: Vec<&'a Request>,
     offers: Offers<'a>,
-    /// By the indexes of request and alternative.
+    /// The cached candidates, keyed by the indexes of the request and of its alternative.
     candidates: HashMap<(usize, usize), Rc<Candidates<'a>>>,
     picks: Vec<Pick<'a>>,
     budget: &'a AtomicU64,

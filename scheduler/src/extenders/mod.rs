@@ -136,7 +136,7 @@ impl Extender {
     }
 }
 
-/// Those of a configuration in the order in which they are asked: those that may be passed over come last.
+/// Validates the configured extenders, and returns them in the order in which they are called: ignorable ones come last.
 pub(crate) fn checked(mut extenders: Vec<Extender>) -> Result<Vec<Extender>, String> {
     let is_weightless = |extender: &Extender| !extender.prioritize_verb.is_empty() && extender.weight <= 0;
     if let Some(index) = extenders.iter().position(is_weightless) {

@@ -17,7 +17,7 @@ use super::Outcomes;
 use crate::cluster::{Pod, PodInfo, Write, allocation_of};
 use crate::devices::{Plan, binding};
 
-/// Of an allocation whose claim others change at the same time.
+/// How often an allocation is tried while other clients change its claim.
 const ATTEMPTS: usize = 5;
 /// After this time the cache shows a write whose response was lost.
 const DOUBT: Duration = Duration::from_secs(30);

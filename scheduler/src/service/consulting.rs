@@ -19,7 +19,7 @@ use crate::{outcome, preempt};
 /// The queue counts these pods as being tried.
 #[derive(Default)]
 pub(super) struct Line {
-    /// By priority, then by arrival; with the number of the attempt.
+    /// The waiting pods, each with the number of its attempt, sorted by priority and then by arrival.
     waiting: BTreeMap<(Reverse<i32>, u64), (Arc<PodInfo>, u32)>,
     arrivals: u64,
     is_asking: bool,
