@@ -1,4 +1,4 @@
-//! Who this member is, and which cluster it belongs to: from its data, from the flags, or from the members that it joins.
+//! Determines this member's identity and its cluster: from its data, from the flags, or from the members that it joins.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -225,7 +225,7 @@ impl<Inner: Engine> Storage for Bundled<Inner> {
         if let Some((_, bundle)) = newest_at(&self.inner, &name)?
             && let Some(found) = find(&bundle, &name)?
         {
-            // Who keeps a value must not keep many times its size.
+            // Copy a small value, so that a caller who keeps it does not keep a bundle of many times its size alive.
             let is_most = found.value.len() * 2 >= bundle.len();
             let value = bundle.slice(found.value);
             return Ok(Some(if is_most { value } else { Bytes::copy_from_slice(&value) }));

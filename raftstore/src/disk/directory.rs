@@ -63,7 +63,7 @@ fn entries(directory: &Path) -> impl Iterator<Item = (String, PathBuf)> + use<> 
     entries.map(|entry| (entry.file_name().to_string_lossy().into_owned(), entry.path()))
 }
 
-/// By what is in it too: other programs have directories named `log`.
+/// Returns true if a directory is one of the store's logs or states. Its content is checked too, because other programs have directories named `log`.
 fn is_log_or_state((name, path): &(String, PathBuf)) -> bool {
     let (kind, number) = name.split_once('-').unwrap_or((name, "0"));
     let is_own = |file: &str| match kind {
@@ -259,8 +259,7 @@ impl DataDirectory {
         Durable.remove(&path).map_err(|source| Error::File { what: "remove", path, source })
     }
 
-    /// In one step another member: the newest state that was begun and the next log are its own. What was there before is
-    /// kept in a folder beside them, which is returned. Both must have been synced.
+    /// Atomically turns the directory into that of another member, with the newest state that was begun and the next log. Both must have been synced. The previous state and log are kept in a folder beside them, whose path is returned.
     pub fn become_another(mut self, identity: Identity) -> Result<PathBuf> {
         let failed = |path: &Path| {
             let path = path.to_owned();

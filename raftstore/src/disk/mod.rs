@@ -212,7 +212,7 @@ struct Leftover {
 }
 
 impl NextState {
-    /// In a directory, if it is not in memory.
+    /// Creates the next state. `path` is its directory, or None if the state is in memory.
     fn new(number: u64, storage: Arc<dyn Storage>, path: Option<PathBuf>) -> Self {
         let leftover = path.map(|path| Arc::new(Leftover { path, is_kept: AtomicBool::new(false) }));
         Self { number, storage, leftover }

@@ -132,9 +132,9 @@ impl Reader {
 /// 16,384 pages stay that were read once, whatever [`SledStorage::open`] was told. So after some bytes of records that
 /// were not read lately, the page of the last one is accessed that often, and its part of the cache comes to its size.
 struct Visits {
-    /// Of records that were read lately: hashes of their keys.
+    /// The hashes of the keys of recently read records.
     lately: [AtomicU64; Self::LATELY],
-    /// Of records that were read and are not among them, since the last time.
+    /// The bytes of records that were read and were not in `lately`, since the cache was last settled.
     bytes: AtomicUsize,
 }
 

@@ -49,7 +49,7 @@ fn files(path: &Path) -> Result<Vec<PathBuf>> {
     Ok(found)
 }
 
-/// In bytes, of what can be listed.
+/// Returns the total size of the files that can be listed, in bytes.
 pub fn size(path: &Path) -> u64 {
     files(path).unwrap_or_default().iter().filter_map(|file| file.metadata().ok()).map(|file| file.len()).sum()
 }

@@ -1,4 +1,4 @@
-//! Who has an interest in a key: found by hash for single keys, by a walk over the distinct ranges for the others.
+//! Finds the watches that cover a key: by hash for single keys, and by a walk over the distinct ranges for the others.
 
 use std::collections::{BTreeMap, HashMap};
 

@@ -18,8 +18,7 @@ use crate::mvcc::{Change, KeyRange, Writer};
 /// The ring's bounds. What has left it is read from the database.
 const RING_BYTES: usize = 4 << 20;
 const RING_CHANGES: usize = 16 << 10;
-/// By so much a watch follows that tells its client what it knows. What the client does with the response takes less, and needs
-/// the CPUs.
+/// How long a watch event is delayed if its client already knows of the change from the write's response. The client takes less time than this to handle the response, and needs the CPUs for that.
 const LATER: Duration = Duration::from_millis(3);
 
 /// What a bell was rung for since it was heard last.
@@ -42,7 +41,7 @@ struct Inner {
     bytes: usize,
     max_bytes: usize,
     revision: i64,
-    /// In an order: who is woken first is no matter of chance.
+    /// The watch streams. The map is ordered, so that they are woken in a deterministic order.
     streams: BTreeMap<u64, Arc<Bell>>,
     interest: Interest<u64>,
     /// Bells that are to be rung.

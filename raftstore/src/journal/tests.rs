@@ -145,7 +145,7 @@ fn damage_of_what_was_acknowledged_is_refused() {
         journal.write(frame).expect("written");
     }
     drop(journal);
-    // In the second of three frames.
+    // Damage the second of three frames.
     directory.damage("0000000000000000.journal", 32 + 168 + 40);
     let error = open(&directory).err().expect("damage in the middle");
     assert!(error.to_string().contains("a frame before the last one is broken"), "{error}");

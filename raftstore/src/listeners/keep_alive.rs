@@ -16,7 +16,7 @@ pub struct KeepAlive {
     pings: PingPong,
     /// When it was asked last, if nothing was heard before that.
     asked: Option<Instant>,
-    /// Of the next check.
+    /// The timer of the next check.
     time: Pin<Box<Sleep>>,
 }
 

@@ -22,14 +22,14 @@ use super::socket::{Greeting, HANDSHAKE_TIMEOUT, ListenAddress, Listener, Socket
 
 /// Handshakes that are under way at once; more connections wait in the kernel's queue.
 const HANDSHAKES: usize = 64;
-/// Those who are turned away are told of in the log no more often.
+/// The minimum time between two log messages about rejected connections.
 const COMPLAINT: Duration = Duration::from_secs(10);
 
 /// The address of one listener, and its TLS if it has any.
 pub struct Endpoint {
     pub name: &'static str,
     pub address: ListenAddress,
-    /// Of an address only.
+    /// The TLS settings, which apply only to a TCP address.
     pub tls: Option<EndpointTls>,
     /// Shared by listeners that have one limit of connections.
     pub slots: Arc<Semaphore>,

@@ -15,7 +15,7 @@ use crate::disk::{Error, Result};
 pub struct Digest {
     #[prost(uint64, tag = "1")]
     pub records: u64,
-    /// Of the CRC-32 of each record.
+    /// The sum of the CRC-32s of all records.
     #[prost(fixed64, tag = "2")]
     pub sum: u64,
 }
@@ -28,7 +28,7 @@ struct HeadExtension {
 }
 
 impl Digest {
-    /// Of one record. The head holds the digest, and the progress of a compaction or a transfer is no part of the state.
+    /// Returns the digest of one record. Some records do not count: the head holds the digest itself, and the progress of a compaction or a transfer is no part of the state.
     pub fn of(key: &[u8], value: &[u8]) -> Self {
         match Key::decode(key) {
             Some(Key::Head | Key::Compacted | Key::Receipt) => Self::default(),

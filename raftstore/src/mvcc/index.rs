@@ -1,12 +1,10 @@
 //! The index: every key with its revisions, in the order of the keys. One for all views.
 //!
-//! Who looks at a key says at which revision, and a key that came later was not there at it. So a view never looks
-//! beyond its own revision, and what a compaction has taken is missed by the views from before it, which are told so
-//! ([`KeyIndex::is_trimmed_beyond`]).
+//! A reader looks a key up at a revision, at which a key that was created later does not exist. So a view never sees beyond its own revision. Views from before a compaction miss what it has removed, and are told so ([`KeyIndex::is_trimmed_beyond`]).
 //!
-//! The set of keys is persistent: who walks through it takes it as it is ([`KeyIndex::in_order`]), and nobody waits for
-//! him. While it is kept, a key that comes or goes copies the nodes on its way down the tree, each with a count for every
-//! key in it: a fifth of what a put costs. When nobody walks, nothing is copied.
+//! The set of keys is persistent: a scan takes a snapshot of it ([`KeyIndex::in_order`]), and blocks nobody.
+//! While that snapshot is kept, a key that comes or goes copies the nodes on its way down the tree, each with a count for every
+//! key in it: a fifth of what a put costs. Without a scan, nothing is copied.
 //!
 //! One key is found by its hash: on the way down the tree each comparison waits for memory, of 100,000 keys for 5 µs in
 //! all.
@@ -116,7 +114,7 @@ impl IndexedKey {
 /// Keys as they are at one moment, in their order, also those that are deleted.
 pub enum Keys {
     One(Option<Arc<IndexedKey>>),
-    /// Of all keys, those from the first on and before the second.
+    /// A snapshot of all keys, with the start (inclusive) and the end (exclusive) of the range to read.
     Span(OrdSet<Entry>, Bytes, Option<Bytes>),
 }
 

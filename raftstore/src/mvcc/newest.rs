@@ -48,7 +48,7 @@ impl SharedNewest {
         }
     }
 
-    /// By the one who writes.
+    /// Stores the newest revision. Only the single writer may call this.
     pub fn set(&self, newest: Newest) {
         let writes = self.writes.load(Ordering::Relaxed);
         self.writes.store(writes.wrapping_add(1), Ordering::Relaxed);

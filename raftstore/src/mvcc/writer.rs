@@ -52,7 +52,7 @@ pub struct Committed {
 
 pub struct Writer {
     state: State,
-    /// Of the state with the batch. None if the state came without it.
+    /// The digest of the state, including the current batch. None if the state was loaded without a digest.
     digest: Option<Digest>,
     batch: Batch,
     /// Records that are in the batch and not yet in the database, in the order of their revisions.

@@ -27,7 +27,7 @@ const REPEATED: [&str; 6] = ["/Append", "/Vote", "/PreVote", "/VoteOf", "/ReadIn
 const REPEATED_FRAMES: u64 = 6;
 /// A snapshot whose stream breaks has sent so many bytes before, at most.
 const TORN_BYTES: u64 = 8_000;
-/// Of so many whose snapshot's stream breaks, one ends as well.
+/// When a snapshot's stream breaks, the receiver also crashes in one of this many cases.
 const DOOMED: u64 = 2;
 /// gRPC's prefix of a message: a flag and its length.
 const PREFIX: usize = 5;

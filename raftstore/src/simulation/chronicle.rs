@@ -21,9 +21,9 @@ pub struct Chronicle {
     pub compacted: i64,
     /// A part was compacted before it was seen: from here on nothing is known.
     pub is_torn: bool,
-    /// By revision, each with the key's value before.
+    /// The events of each revision, each with the key's previous value.
     changes: BTreeMap<i64, Vec<Event>>,
-    /// Of each key, oldest first. Version 0 is a delete.
+    /// The revisions of each key, oldest first. Version 0 is a delete.
     records: BTreeMap<Bytes, Vec<KeyValue>>,
 }
 

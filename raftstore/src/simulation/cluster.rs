@@ -49,7 +49,7 @@ pub struct Cluster {
     pub stands: Vec<Stand>,
     pub evidence: Evidence,
     pub next_id: Id,
-    /// Of changes of the membership: members that are gone for certain.
+    /// The members that a membership change has removed for certain.
     pub removed: Arc<Mutex<Vec<Id>>>,
     pub report: Report,
 }

@@ -27,14 +27,14 @@ pub struct Acknowledged {
 /// What clients saw, shared by all of them. They find out themselves what contradicts itself.
 #[derive(Default)]
 pub struct History {
-    /// By revision, in their order.
+    /// The changes that were acknowledged to clients, keyed by revision, in their order.
     pub acknowledged: BTreeMap<i64, Vec<Acknowledged>>,
     /// The highest revision that any client knows of.
     pub known: i64,
     pub reads: u64,
     pub unknown: u64,
     pub leases: Leases,
-    /// Of leases, and not checked yet.
+    /// What clients were told about leases, and has not been checked yet.
     pub told: Vec<Told>,
     pub violation: Option<String>,
 }
@@ -77,13 +77,13 @@ impl History {
 /// What is compared between the members.
 #[derive(Default)]
 pub struct Evidence {
-    /// By index: what was applied there, first seen on this member.
+    /// The digest of the entry applied at each log index, with the member on which it was first seen.
     committed: BTreeMap<u64, (u64, Id)>,
-    /// By index: the state's digest after it.
+    /// The digest of the state after each log index, with the member on which it was first seen.
     states: BTreeMap<u64, (u64, Id)>,
-    /// By member of this run: how far its log was compared.
+    /// How far each member's log has been compared since that member started.
     compared: BTreeMap<Id, u64>,
-    /// By term: the member that led.
+    /// The leader of each term.
     leaders: BTreeMap<u64, Id>,
     pub chronicle: Chronicle,
 }

@@ -36,7 +36,7 @@ const SEGMENT_BYTES: u64 = 16 << 10;
 const KEPT_ENTRIES: u64 = 10;
 /// As few, so that the log is purged again and again.
 const CHECKPOINT_ENTRIES: u64 = 40;
-/// Of the actors: leases are checked as often as in a member.
+/// The tick interval of the actors, so that leases are checked as often as in a real member.
 const TURN: Duration = Duration::from_millis(500);
 const CLUSTER: u64 = 0x5eed;
 const CLIENTS: u64 = 2;

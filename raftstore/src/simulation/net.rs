@@ -60,7 +60,7 @@ pub struct Server {
 #[derive(Clone)]
 pub struct Net(Arc<Mutex<State>>);
 
-/// Who dialed a connection, and from whom to whom one of its ways leads.
+/// One direction of a connection: the member that dialed, the sender and the receiver.
 type Way = (Id, Id, Id);
 
 type Event = Box<dyn FnOnce(&Net) + Send>;

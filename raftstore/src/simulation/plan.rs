@@ -37,7 +37,7 @@ pub struct Report {
     /// Snapshots that members took over from others, and how often one went on after its stream had broken.
     pub snapshots: u64,
     pub resumed: u64,
-    /// Of these, the ones that went on after the receiver's end.
+    /// How many of the resumed snapshots went on after their receiver had crashed.
     pub outlived: u64,
     pub crashes: u64,
     pub changes: u64,

@@ -92,7 +92,7 @@ fn a_seed_replays_exactly() {
         let line = text.lines().find(|line| line.starts_with("seed 2: Report")).map(str::to_owned);
         line.expect("a report")
     };
-    // In a process in which another was before it, too.
+    // The seed must also replay in a process that has run another seed before.
     hold(Plan { millis: 2_000, ..Plan::of(3) });
     assert_eq!(format!("seed 2: {:?}", hold(Plan::of(2))), report(apart(2)));
 }

@@ -91,7 +91,7 @@ impl Watcher {
         chronicle.is_torn || (self.is_attached && self.inbox.is_empty() && self.watches.iter().all(up_to_date))
     }
 
-    /// In words, for who waits in vain.
+    /// Describes how far each watch has come, for the failure message of a wait that times out.
     pub fn position(&self) -> String {
         let watches = self.watches.iter().map(|watch| format!("{} needs {}", watch.name, watch.next));
         format!("{}, attached: {}", watches.collect::<Vec<_>>().join(", "), self.is_attached)
@@ -120,7 +120,7 @@ pub struct Session {
     ended: Arc<AtomicBool>,
     random: StdRng,
     asks: mpsc::UnboundedSender<Result<WatchRequest, tonic::Status>>,
-    /// By watch: from which revision on it was asked for, and whether it stands.
+    /// The start revision that each watch requested, and whether the watch is established.
     starts: Vec<(i64, bool)>,
 }
 

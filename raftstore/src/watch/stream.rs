@@ -102,8 +102,7 @@ impl WatchStream {
         progress.tick().await;
         let mut requests_first = true;
         loop {
-            // In turns, so that neither a busy store nor a busy client starves the other, and not by chance, so that the
-            // simulation can do it again. Progress is due so rarely that it starves nobody.
+            // Requests and changes take turns, so that neither a busy store nor a busy client starves the other. The order is not random, so that the simulation can replay it. Progress is due so rarely that it starves nothing.
             let turn = tokio::select! {
                 biased;
                 _ = progress.tick() => Turn::Progress,

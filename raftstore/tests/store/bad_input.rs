@@ -55,7 +55,7 @@ async fn what_is_not_http2_is_ended_at_both_listeners_and_the_member_goes_on() {
         }
         kv.put(put("k", *name)).await.unwrap_or_else(|error| panic!("after {name}: {error}"));
     }
-    // Who says nothing, or stops in the middle.
+    // One client sends nothing, and another stops in the middle of the preface.
     let mut silent = TcpStream::connect(client_address(&cluster.members[0])).await.expect("connected");
     let mut slow = TcpStream::connect(cluster.members[0].peer_address()).await.expect("connected");
     slow.write_all(&PREFACE[..10]).await.expect("half a preface");

@@ -46,7 +46,7 @@ async fn a_number_of_revisions_is_kept_and_older_ones_go() {
     }
     for member in &cluster.members {
         let mut kv = member.kv().await;
-        // In steps of a tenth of what is kept: of six more than that, one at least has gone.
+        // Compaction moves in steps of a tenth of the 50 kept revisions, so the revision six before those must be gone.
         eventually("a compaction", async || !is_there(&mut kv, newest - 56).await).await;
         for revision in newest - 50..=newest {
             assert!(is_there(&mut kv, revision).await, "{} has not kept revision {revision}", member.name);

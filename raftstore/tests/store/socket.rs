@@ -82,7 +82,7 @@ async fn the_pipeline_is_there_without_http2_and_is_closed_to_who_is_not_underst
     stranger.write_all(b"KEELSON PIPELINE 0").await.expect("sent");
     assert_eq!(stranger.read(&mut [0; 1]).await.expect("closed in order"), 0);
 
-    // Who is there when the member ends is no reason for it to stay.
+    // An open connection does not keep the member from stopping.
     line = line_to(&socket).await;
     assert!(member.stop());
     assert!(line.next().await.is_none());

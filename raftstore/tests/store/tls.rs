@@ -176,7 +176,7 @@ async fn two_authorities_and_another_clusters_peer() {
     let mut peer = RaftClient::new(connect(&peer_url, &peers, &peers));
     let own = peer.identify(IdentifyRequest { asker: 0 }).await.expect("it says who it is").into_inner();
     let id = own.members[0].id;
-    // Of another cluster, and sure to lead: nothing of it may be believed.
+    // This vote comes from another cluster, and claims a committed leader. The member must reject all of that peer's requests.
     let vote = Some(Vote { term: 1_000, node: 7, committed: true });
     let other = own.cluster_id ^ 1;
     let refused = |status: tonic::Status| {

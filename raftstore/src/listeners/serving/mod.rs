@@ -25,7 +25,7 @@ use crate::metrics::Metered;
 const MAX_STREAMS: u32 = 20_000;
 const STREAM_WINDOW: u32 = 2 << 20;
 const CONNECTION_WINDOW: u32 = 8 << 20;
-/// Of one request, once decompressed.
+/// The size limit for the headers of one request, after decompression.
 const MAX_HEADER_BYTES: u32 = 16 << 10;
 
 /// A call's response, on its way.
