@@ -16,7 +16,7 @@ pub fn add(request: &Request) -> Result<CniResult, Error> {
     let mut netlink = NetworkNamespace::open(&request.netns)?.run(|| Netlink::open().map_err(refused))?;
     let link = netlink.link("lo").map_err(refused)?.ok_or_else(|| Error::failed("there is no lo"))?;
     netlink.set_up(link.index).map_err(refused)?;
-    // In a chain, loopback hands on what it was given.
+    // In a plugin chain, loopback returns the previous plugin's result.
     if let Some(previous) = &request.config.prev_result {
         return Ok(previous.clone());
     }

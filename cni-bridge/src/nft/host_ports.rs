@@ -25,16 +25,16 @@ const LOCAL: &str = "host-ports-output";
 const TO_PODS: &str = "host-ports-to-pods";
 const OUT: &str = "host-ports-postrouting";
 const GUARD: &str = "host-ports-loopback";
-/// By it connections are known whose responses would not come back through the node; the bit that upstream's plugin has for this.
+/// The packet mark of connections whose replies would not come back through the node. Upstream's plugin uses the same bit.
 const MARK: u32 = 0x2000;
 /// Others change nftables too; the last attempt does not ask whether they did.
 const ATTEMPTS: usize = 20;
 
 struct Maps {
     table: Table,
-    /// By address, protocol and port of the node.
+    /// The map for ports on one address of the node, keyed by address, protocol and port.
     one: Set,
-    /// By protocol and port.
+    /// The map for ports on all addresses of the node, keyed by protocol and port.
     all: Set,
 }
 
@@ -151,7 +151,7 @@ impl Maps {
 /// Whose an entry is. Both parts are made of ASCII letters.
 fn owner(network: &str, container_id: &str) -> String {
     let mut owner = format!("{container_id} {network}");
-    // Of the network's name as much as a comment has room for.
+    // Keep as much of the network's name as fits in an nftables comment.
     owner.truncate(127);
     owner
 }

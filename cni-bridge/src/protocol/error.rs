@@ -83,7 +83,7 @@ impl Error {
         }
     }
 
-    /// In the version that the configuration asks for, as far as it can be read.
+    /// Returns the error as JSON, in the CNI version that the configuration asks for, as far as the configuration can be read.
     pub fn to_json(&self, input: &[u8]) -> String {
         let mut response = json!({ "cniVersion": version::reported(input), "code": self.code, "msg": self.message });
         if !self.details.is_empty() {
