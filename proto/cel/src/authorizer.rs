@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// Who is asked.
+/// Answers the authorization checks that an expression makes.
 pub trait Authorizer: fmt::Debug + Send + Sync {
     fn authorize(&self, question: &Question<'_>) -> Decision;
 }

@@ -24,7 +24,7 @@ pub enum Attribute<'a> {
     Bool(bool),
     Int(i64),
     String(&'a str),
-    /// By semver.org.
+    /// A version in the format of semver.org.
     Version(&'a str),
 }
 

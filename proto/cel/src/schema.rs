@@ -53,7 +53,7 @@ pub enum ListKind {
 pub struct Object {
     /// As messages call it.
     pub name: Box<str>,
-    /// By the names that expressions use; see [`escape`].
+    /// The fields, keyed by the names that expressions use; see [`escape`].
     pub fields: HashMap<Box<str>, Field>,
 }
 

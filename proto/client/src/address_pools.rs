@@ -77,7 +77,7 @@ impl Pools {
         self.0.iter().filter(move |(name, _)| pool.is_none_or(|pool| pool == *name)).flat_map(|(_, ranges)| ranges)
     }
 
-    /// In the pool of this name, or in any.
+    /// Returns true if the address is in the named pool, or in any pool if `pool` is `None`.
     pub fn contains(&self, pool: Option<&str>, address: IpAddr) -> bool {
         self.ranges(pool).any(|range| range.contains(&address))
     }

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use crate::{Durability, checksum, directory_of};
 
 const PREFIX: &str = ".keelson-draft-";
-/// In one directory at a time.
+/// How many drafts one directory may hold at a time.
 const MAX_DRAFTS: u32 = 4096;
 
 /// For those who list a directory that is written to.

@@ -55,7 +55,8 @@ impl Durability {
         Draft::create(self, path, mode)
     }
 
-    /// Of a directory, only the name is synced: what is in it must be durable already.
+    /// Renames a file or directory. For a directory, only the name is synced: its contents must be
+    /// durable already.
     pub fn rename(self, from: &Path, to: &Path) -> io::Result<()> {
         if self == Durable && from.symlink_metadata()?.is_file() {
             sync(from)?;

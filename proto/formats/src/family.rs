@@ -14,7 +14,7 @@ impl Family {
         if address.is_ipv4() { Family::V4 } else { Family::V6 }
     }
 
-    /// Of an address or a range that has been validated.
+    /// Returns the family of an address or CIDR range, which must have been validated.
     pub fn of_text(address: &str) -> Family {
         if address.contains(':') { Family::V6 } else { Family::V4 }
     }

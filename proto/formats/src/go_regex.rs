@@ -70,7 +70,7 @@ fn push_escape(out: &mut String, escaped: char, in_class: bool) {
         ('S', _) => out.push_str("[^\\t\\n\\x0C\\r ]"),
         ('b', false) => out.push_str("(?-u:\\b)"),
         ('B', false) => out.push_str("(?-u:\\B)"),
-        // In the regex crate these would be the edges of a word.
+        // The regex crate would read `\<` and `\>` as word boundaries.
         ('<' | '>', _) => out.push(escaped),
         (other, _) => out.extend(['\\', other]),
     }

@@ -36,7 +36,8 @@ pub struct Parsed {
 /// A document that cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ParseError {
-    /// In Go's words, such as `invalid character '}' looking for beginning of value`.
+    /// A syntax error, worded as Go words it, such as `invalid character '}' looking for beginning
+    /// of value`.
     #[error("{0}")]
     Syntax(String),
     #[error("exceeded max depth")]

@@ -1,4 +1,4 @@
-//! Who gets a host, an address or a port that several objects want.
+//! Decides which object gets a host, an address or a port that several objects want.
 //!
 //! Each thing that an object asks for is a claim with a [name](names). The API server [records](record) when each claim was made,
 //! and [`decide`] picks one of the claims to the same thing. The node proxy, the gateway, the address pools and ACME all ask it, so

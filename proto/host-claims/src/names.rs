@@ -8,13 +8,13 @@ use serde_json::{Value, json};
 
 use crate::annotations::{ADDRESSES, POOL};
 
-/// Of a Service: its type.
+/// The claim that a Service makes by having the type LoadBalancer.
 pub const LOAD_BALANCER: &str = "type LoadBalancer";
-/// Of a LoadBalancer Service: its status has addresses.
+/// The claim that a LoadBalancer Service makes when its status has addresses.
 pub const ASSIGNED: &str = "assigned";
-/// Of an Ingress: an entry of `spec.tls` has no hosts.
+/// The claim that an Ingress makes when an entry of `spec.tls` has no hosts.
 pub const DEFAULT_CERTIFICATE: &str = "default certificate";
-/// Of a Gateway: it asks for certificates.
+/// The claim that a Gateway makes when it asks for certificates.
 pub const ACME: &str = "acme";
 /// A Service with one of these is not for the node proxy.
 pub const FOREIGN_LABELS: [&str; 2] = ["service.kubernetes.io/service-proxy-name", "service.kubernetes.io/headless"];
@@ -24,7 +24,7 @@ pub fn host(name: &str) -> String {
     format!("host {name}")
 }
 
-/// Of an Ingress's rule without a host.
+/// Returns the name of the claim that an Ingress rule without a host makes to a path.
 pub fn path(kind: &str, path: &str) -> String {
     format!("path {kind} {path}")
 }
@@ -68,7 +68,7 @@ pub fn listener_sets(allowed: &Value) -> String {
     format!("sets {allowed}")
 }
 
-/// Of a Service.
+/// Returns the name of a Service's claim to a port.
 pub fn port(number: impl Display, protocol: Option<&str>) -> String {
     format!("port {number}/{}", protocol.unwrap_or("TCP"))
 }
@@ -77,7 +77,7 @@ pub fn external_ip(address: IpAddr) -> String {
     format!("externalIP {address}")
 }
 
-/// In a Service's status.
+/// Returns the name of the claim to an address in a Service's status.
 pub fn balancer_ip(address: IpAddr) -> String {
     format!("address {address}")
 }

@@ -36,7 +36,8 @@ impl Since {
         Since { microseconds: self.microseconds - self.microseconds.rem_euclid(1_000_000), is_recorded: false }
     }
 
-    /// Of a claim that needs both parts, such as an address and a port.
+    /// Combines two times for a claim that needs both parts, such as an address and a port. The
+    /// later time counts.
     pub fn and(self, other: Since) -> Since {
         Since {
             microseconds: self.microseconds.max(other.microseconds),
@@ -159,7 +160,7 @@ mod tests {
         object
     }
 
-    /// In seconds, and whether it is recorded.
+    /// Returns when the object claimed a host, in seconds, and whether that time is recorded.
     fn date(object: &Value, name: &str) -> (i64, bool) {
         let since = Record::of_json(object).since(&host(name));
         (since.microseconds / 1_000_000, since.is_recorded)

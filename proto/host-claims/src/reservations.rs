@@ -7,7 +7,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 pub const CONFIG_MAP: &str = "reserved-hosts";
-/// In the Secret of the state.
+/// The key of the reservations in the Secret that holds the controller's state.
 pub const KEY: &str = "reserved-hosts.json";
 /// As JSON. They share that Secret's megabyte.
 const MAX_JSON_BYTES: usize = 256 << 10;

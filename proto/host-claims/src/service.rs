@@ -19,7 +19,7 @@ pub type Port = (String, u16);
 #[derive(Debug, Default)]
 pub struct Claims {
     pub ports: BTreeMap<Port, Since>,
-    /// By `externalIPs`, or by its status.
+    /// The addresses that the Service claims through `externalIPs` or its status.
     pub addresses: BTreeMap<IpAddr, Since>,
     /// For IPv4 and IPv6. A load balancer on the nodes' addresses claims its ports on all of them, also on a node that its status
     /// does not list for the moment. Else a rival would get that node whenever it is not ready.
@@ -81,13 +81,13 @@ impl Claims {
         self.on_nodes.iter().any(Option::is_some)
     }
 
-    /// Of its claim to a port on all nodes' addresses of a family.
+    /// Returns the rank of the Service's claim to a port on all node addresses of an IP family.
     pub fn rank_on_nodes(&self, ipv6: bool, port: &Port) -> Option<Rank> {
         let since = self.on_nodes[usize::from(ipv6)]?.and(*self.ports.get(port)?);
         Some(if self.was_assigned { Rank::inheritable(since) } else { Rank::asked(since) })
     }
 
-    /// Of its claim to a port at one address, if it makes one.
+    /// Returns the rank of the Service's claim to a port at one address, if it makes such a claim.
     pub fn rank(&self, address: IpAddr, is_of_node: bool, port: &Port) -> Option<Rank> {
         let named = self.addresses.get(&address).zip(self.ports.get(port));
         let named = named.map(|(address, port)| Rank::inheritable(address.and(*port)));

@@ -91,7 +91,7 @@ impl Batch {
         self.on(table, NEW_RULE, FLAG_CREATE, rule.attributes(location, table.family));
     }
 
-    /// By the handle that [`dump::rules`](crate::dump::rules) tells.
+    /// Deletes a rule by the handle that [`dump::rules`](crate::dump::rules) reports.
     pub fn delete_rule(&mut self, table: &Table, chain: &str, handle: u64) {
         let rule = Attributes::default().text(1, &table.name).text(2, chain).long(3, handle);
         self.on(table, DELETE_RULE, 0, rule);

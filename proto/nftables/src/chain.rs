@@ -59,7 +59,8 @@ pub mod priority {
     pub const FILTER: i32 = 0;
     /// Where sources are translated.
     pub const SOURCE_NAT: i32 = 100;
-    /// In tables of the family Bridge, before a frame's destination counts.
+    /// The priority for destination NAT in tables of the bridge family, before a frame's
+    /// destination is used.
     pub const BRIDGE_DESTINATION_NAT: i32 = -300;
 }
 

@@ -16,7 +16,7 @@ const REPLY: u16 = 2;
 const STATUS: u16 = 3;
 const ID: u16 = 12;
 const STATUS_MASK: u16 = 26;
-/// Of the status: somebody has responded.
+/// The conntrack status bit that is set once a reply has been seen.
 const ANSWERED: u32 = 2;
 
 /// A connection as its two ends see it.
@@ -27,7 +27,7 @@ pub struct Flow {
     pub client: SocketAddr,
     /// What the client talks to.
     pub destination: SocketAddr,
-    /// Who responds.
+    /// The address that replies come from.
     pub server: SocketAddr,
     /// Whether anybody has responded yet.
     pub answered: bool,
@@ -98,7 +98,8 @@ impl Destinations {
         Ok(Destinations(socket))
     }
 
-    /// Of a datagram that came from `client` and arrived at `local`. None if the kernel does not track it.
+    /// Returns the original destination of a datagram that came from `client` and arrived at
+    /// `local`, or `None` if the kernel does not track it.
     pub fn original(&mut self, client: SocketAddr, local: SocketAddr) -> io::Result<Option<SocketAddr>> {
         let addresses = match (local.ip(), client.ip()) {
             (IpAddr::V4(from), IpAddr::V4(to)) => Attributes::default().bytes(1, &from.octets()).bytes(2, &to.octets()),

@@ -17,7 +17,8 @@ pub enum DataType {
 }
 
 impl DataType {
-    /// By `nft`'s own numbers, which the kernel keeps for it; and the length in bytes.
+    /// Returns the number that `nft` uses for this type, which the kernel stores on its behalf, and
+    /// the type's length in bytes.
     pub fn number_and_length(self) -> (u32, usize) {
         match self {
             DataType::Random => (4, 4),
@@ -31,7 +32,7 @@ impl DataType {
         }
     }
 
-    /// In the machine's own order, and not in that of the network.
+    /// Returns true if values of this type are in host byte order, not network byte order.
     pub fn is_host_endian(self) -> bool {
         matches!(self, DataType::Interface | DataType::Mark | DataType::Random)
     }

@@ -14,7 +14,7 @@ pub enum Field {
         key: u32,
         length: u32,
     },
-    /// Of the connection; some things only exist for a direction.
+    /// A conntrack property of the connection. Some properties exist only for a direction.
     Connection {
         key: u32,
         length: u32,
@@ -59,7 +59,8 @@ pub mod ether {
     pub const SADDR: Field = payload(Base::Link, 6, 6);
 }
 
-/// In tables that see more than IPv4, ask [`meta::NFPROTO`] first (of frames, [`meta::PROTOCOL`]).
+/// Fields of the IPv4 header. In tables that see more than IPv4, match [`meta::NFPROTO`] first (for
+/// frames, [`meta::PROTOCOL`]).
 pub mod ip {
     use super::{Base, Field, payload};
     pub const SADDR: Field = payload(Base::Network, 12, 4);
@@ -76,7 +77,7 @@ pub mod ip6 {
     pub const DADDR: Field = payload(Base::Network, 24, 16);
 }
 
-/// Of ICMP and of ICMPv6. Ask [`meta::L4PROTO`] first.
+/// Fields of the ICMP and ICMPv6 headers. Match [`meta::L4PROTO`] first.
 pub mod icmp {
     use super::{Base, Field, payload};
     pub const TYPE: Field = payload(Base::Transport, 0, 1);

@@ -32,7 +32,7 @@ impl IpVersion {
         self.choose("IPv4", "IPv6")
     }
 
-    /// Of the tables that see this version alone.
+    /// Returns the family of the tables that see only this IP version.
     pub fn family(self) -> Family {
         self.choose(Family::Ipv4, Family::Ipv6)
     }
@@ -49,7 +49,7 @@ impl IpVersion {
         self.choose(ip::DADDR, ip6::DADDR)
     }
 
-    /// Of the connection, before any translation.
+    /// Returns the field with the connection's source address before any NAT.
     pub fn original_source(self) -> Field {
         self.choose(ct::ORIGINAL_IP_SADDR, ct::ORIGINAL_IP6_SADDR)
     }

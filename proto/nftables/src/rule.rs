@@ -28,7 +28,7 @@ pub enum Reject {
     PortUnreachable,
     /// ICMP: administratively prohibited.
     Prohibited,
-    /// Of TCP only.
+    /// Rejects with a reset. Valid only for TCP.
     TcpReset,
 }
 
@@ -150,8 +150,9 @@ impl Rule {
         )
     }
 
-    /// Of IPv6 packets: a neighbor solicitation or advertisement that no router has forwarded (RFC 4861). They are IPv6's ARP,
-    /// but pass the same chains as all other packets.
+    /// Matches an IPv6 neighbor solicitation or advertisement that no router has forwarded (RFC
+    /// 4861); use it on IPv6 packets only. These messages are IPv6's ARP, but pass the same chains
+    /// as all other packets.
     pub fn neighbor_discovery(self) -> Rule {
         const SOLICITATION: u8 = 135;
         const ADVERTISEMENT: u8 = 136;
@@ -159,8 +160,8 @@ impl Rule {
         icmpv6.between(icmp::TYPE, SOLICITATION, ADVERTISEMENT).is(ip6::HOPLIMIT, u8::MAX)
     }
 
-    /// Of packets that this machine sends: their socket was made in a cgroup of version 2 other than the root, which is where the
-    /// kernel's own threads are. It needs Linux 5.13.
+    /// Matches outgoing packets whose socket was created in a cgroup v2 other than the root, where
+    /// the kernel's own threads are. Requires Linux 5.13.
     pub fn socket_below_root_cgroup(self) -> Rule {
         const NFT_SOCKET_CGROUPV2: u32 = 3;
         // The expression ends the rule if the cgroup has no ancestor at level 1.

@@ -28,7 +28,7 @@ impl Netlink {
     /// A batch is one datagram, however large.
     pub fn send(&self, buffer: &[u8]) -> io::Result<()> {
         if buffer.len() > OVERHEAD {
-            // Who may change nftables may also pass the limit for buffers.
+            // A process that may change nftables may also exceed the limit on socket buffers.
             setsockopt(&self.0, sockopt::SndBufForce, &(buffer.len() + OVERHEAD))?;
         }
         self.0.send(buffer, 0).map(|_| ())

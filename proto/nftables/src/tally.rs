@@ -15,7 +15,7 @@ const COLLECTION: Duration = Duration::from_secs(60);
 #[derive(Clone, Copy)]
 pub struct Tally {
     pub name: &'static str,
-    /// Of elements. When it is full, new ones are not counted.
+    /// The maximum number of elements. When the set is full, new elements are not counted.
     pub size: u32,
     /// After an element's last packet.
     pub timeout: Duration,
@@ -28,7 +28,7 @@ pub struct Counted {
     pub protocol: u8,
     pub port: u16,
     pub packets: u64,
-    /// Of the last packet.
+    /// The time since the last packet.
     pub age: Duration,
 }
 

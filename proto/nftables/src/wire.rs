@@ -5,7 +5,7 @@ pub const SUBSYSTEM: u16 = 10;
 pub const FLAG_REQUEST: u16 = 0x1;
 pub const FLAG_ACK: u16 = 0x4;
 pub const FLAG_DUMP: u16 = 0x300;
-/// In a response: the dump is not of one moment.
+/// The response flag that marks a dump as interrupted, so that it is not a consistent snapshot.
 pub const FLAG_INTERRUPTED: u16 = 0x10;
 const FLAG_CAPPED: u16 = 0x100;
 const FLAG_EXPLAINED: u16 = 0x200;

@@ -150,7 +150,8 @@ impl Fields {
         None
     }
 
-    /// Of a day of the month and a day of the week that are both given, one is enough.
+    /// Returns true if the schedule includes this day. If both a day of the month and a day of the
+    /// week are given, one match is enough.
     fn is_day(&self, month: i8, day: i8, weekday: i8) -> bool {
         let (day, weekday) = (self.days.has(day), self.weekdays.has(weekday));
         let is_day = if self.days.is_star || self.weekdays.is_star { day && weekday } else { day || weekday };

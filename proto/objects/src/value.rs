@@ -45,7 +45,7 @@ pub fn merge_patch(object: &mut Value, patch: &Value) {
         *object = Value::Object(Map::new());
     }
     let fields = object.as_object_mut().expect("made an object above");
-    // In one pass: each removal by itself would move all members behind it.
+    // Remove the keys in one pass: each separate removal would shift all members behind it.
     if patch.values().any(Value::is_null) {
         fields.retain(|key, _| !patch.get(key).is_some_and(Value::is_null));
     }

@@ -38,7 +38,7 @@ impl FileStream {
     /// Connects to the Unix socket at `path`.
     ///
     /// # Errors
-    /// Those of connect(2), and of [`FileStream::new`].
+    /// Returns the errors of connect(2) and of [`FileStream::new`].
     pub async fn connect(path: &Path) -> io::Result<Self> {
         Self::new(tokio::net::UnixStream::connect(path).await?.into_std()?)
     }
@@ -51,7 +51,7 @@ impl FileStream {
     /// Waits for the next byte and returns it without consuming it. Returns `None` if the peer has closed the connection.
     ///
     /// # Errors
-    /// Those of recv(2).
+    /// Returns the errors of recv(2).
     pub async fn first_byte(&self) -> io::Result<Option<u8>> {
         let peek = |stream: &UnixStream| {
             let mut byte = [MaybeUninit::new(0)];

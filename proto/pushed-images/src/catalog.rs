@@ -31,7 +31,7 @@ pub struct Image {
     pub name: String,
     pub content: Content,
     pub bytes: u64,
-    /// In the form of RFC 3339.
+    /// When the image was pushed, in RFC 3339 format.
     pub pushed: String,
     /// The nodes that had all of it when they were last asked.
     pub holders: Vec<String>,

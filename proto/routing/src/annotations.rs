@@ -47,7 +47,7 @@ pub(crate) struct Annotations {
     /// The other Ingresses of its hosts are closed too.
     pub closes_hosts: bool,
     pub has_foreign_paths: bool,
-    /// Of its router in Traefik.
+    /// The priority of the Ingress's router in Traefik.
     pub priority: Option<usize>,
     /// None redirects the hosts that have a certificate.
     pub https_redirect: Option<bool>,

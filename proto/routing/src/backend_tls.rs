@@ -20,7 +20,7 @@ const CONFIG_MAP_PREFIX: &str = "configmap/";
 pub struct Policy {
     pub meta: Meta,
     pub targets: Vec<PolicyTarget>,
-    /// Of a policy with a mistake, it trusts nobody.
+    /// How backend certificates are validated. If the policy is invalid, no certificate is trusted.
     pub validation: Arc<Validation>,
     pub rejected: Option<Problem>,
     pub unresolved: Option<Problem>,
@@ -36,7 +36,7 @@ pub struct PolicyTarget {
 
 #[derive(Debug, PartialEq, Eq)]
 pub struct Validation {
-    /// Of the policy.
+    /// The namespace of the BackendTLSPolicy.
     pub namespace: Arc<str>,
     /// It is sent as the server name. The certificate must have it, unless there are `names`.
     pub hostname: String,

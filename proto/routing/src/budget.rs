@@ -13,7 +13,8 @@ const REGEXES_OF_AN_OBJECT: usize = 100;
 const REGEX_BYTES: usize = 64 << 10;
 /// A fraction of a millisecond.
 const BRIEF_STEPS: usize = 32_000;
-/// Of one match, which cannot be interrupted: a fraction of a second.
+/// The step limit for a single match, which cannot be interrupted. So many steps take a fraction of
+/// a second.
 const MAX_STEPS_AT_ONCE: usize = 16_000_000;
 const MAX_SEARCH_TIME: Duration = Duration::from_secs(1);
 

@@ -49,13 +49,13 @@ impl From<Document> for PortRoute {
 /// Where the traffic of one listener goes.
 #[derive(Debug)]
 pub struct Forward {
-    /// Of the listener.
+    /// The namespace of the listener.
     pub namespace: Arc<str>,
     /// Empty while it has no route that is accepted.
     pub backends: Vec<Weighted>,
 }
 
-/// Of each TCP and UDP listener that is served.
+/// The forwarding targets of each TCP and UDP listener that is served.
 #[derive(Debug, Default)]
 pub struct Forwards {
     all: HashMap<(Transport, Site), Forward>,

@@ -66,7 +66,7 @@ pub struct Gateway {
     pub names_issuer: bool,
     /// The Gateway of a ListenerSet.
     pub parent: Option<ObjectKey>,
-    /// Those that it asks for.
+    /// The addresses that the Gateway requests.
     pub addresses: Vec<IpAddr>,
     /// What it is served without.
     pub ignored: Vec<Problem>,

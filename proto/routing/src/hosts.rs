@@ -13,7 +13,7 @@ pub(crate) enum Reach {
     Deeper,
 }
 
-/// Of two such sets, one contains the other or they have no name in common.
+/// A set of host names. Two such sets are either disjoint, or one contains the other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) struct Pattern<'a> {
     pub reach: Reach,
@@ -86,7 +86,8 @@ impl<T> ByPattern<T> {
         self.0[Reach::Exact as usize].iter().map(|(name, value)| (&**name, value))
     }
 
-    /// Of the smallest set that contains the pattern, which may be itself.
+    /// Returns the value of the smallest set that contains the pattern, which may be the pattern
+    /// itself.
     pub fn find(&self, pattern: Pattern<'_>) -> Option<&T> {
         [pattern].into_iter().chain(pattern.covers()).find_map(|it| self.0[it.reach as usize].get(it.name))
     }

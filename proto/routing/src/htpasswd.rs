@@ -13,7 +13,7 @@ pub enum Hash {
         salt: String,
         digest: String,
     },
-    /// In base64.
+    /// A SHA-1 digest in base64.
     Sha1(String),
 }
 

@@ -63,7 +63,7 @@ pub struct Ingress {
     pub reported: Option<String>,
     /// The hosts for which it asks for TLS and names no Secret.
     pub without_certificate: BTreeSet<Arc<str>>,
-    /// Those that it names only in `spec.tls`, for hosts of its rules.
+    /// The wildcards that the Ingress names only in `spec.tls`, to cover hosts of its rules.
     pub(crate) open_wildcards: BTreeSet<Arc<str>>,
     /// All that it names, with or without a rule or a certificate, and when each was claimed.
     pub(crate) hosts: BTreeMap<Arc<str>, Since>,
@@ -99,8 +99,9 @@ enum PathType {
     Prefix,
     #[default]
     ImplementationSpecific,
-    /// Of a rule that is closed for another controller's annotation. Traefik and NGINX Inc. take a `Prefix` for the beginning of a
-    /// path, HAProxy ignores case, and each has a way to write patterns.
+    /// The path type of a rule that is closed because of another controller's annotation. Traefik
+    /// and NGINX Inc. take a `Prefix` for the beginning of a path, HAProxy ignores case, and each
+    /// has a way to write patterns.
     Foreign,
 }
 
@@ -221,7 +222,7 @@ impl From<api::Ingress> for Ingress {
             close_hostless(&mut rules, &written, &mut problems);
         }
         let canary = canary.map(|policy| CanaryRules { policy: Arc::new(policy), rules: std::mem::take(&mut rules) });
-        // Those about annotations that are ignored matter least.
+        // Problems about ignored annotations matter least, so they go last.
         problems.sort_by_key(|problem| problem.reason.ends_with("Annotation"));
         problems.truncate(MAX_PROBLEMS);
         let acme = annotation(&metadata, ACME) == Some("true");

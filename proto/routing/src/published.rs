@@ -60,7 +60,7 @@ pub fn all_ports_of(node: &Node) -> AllPorts {
     of(Transport::Tcp, PORTS).chain(of(Transport::Udp, UDP_PORTS)).collect()
 }
 
-/// Of the Service that gives a Gateway an address of its own.
+/// Returns the name of the Service that gives a Gateway an address of its own.
 pub fn service_name(gateway_uid: &str) -> String {
     format!("gateway-{gateway_uid}")
 }

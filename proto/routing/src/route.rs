@@ -37,7 +37,7 @@ pub struct Route {
     pub(crate) parents_since: Vec<Since>,
     /// When each of the rules was made, if the route has no hostnames.
     pub(crate) rules_since: Vec<Since>,
-    /// Of each of the rules.
+    /// The middleware of each rule.
     pub(crate) middlewares: Vec<Option<Arc<Middleware>>>,
     pub(crate) rejected: Option<Problem>,
     pub(crate) unresolved: Option<Problem>,
@@ -100,7 +100,7 @@ pub(crate) fn unsupported_protection(metadata: &ObjectMeta) -> Option<Problem> {
 }
 
 impl Route {
-    /// Those of its backends and of its mirrors.
+    /// Returns the targets of the route's backends and mirrors.
     pub fn targets(&self) -> impl Iterator<Item = &Target> {
         let mirrors = self.middlewares.iter().flatten().flat_map(|it| &it.mirrors).map(|mirror| &mirror.target);
         self.rules.iter().flat_map(|rule| &rule.backends).flat_map(|backend| &backend.target).chain(mirrors)
@@ -251,7 +251,7 @@ impl Reader<'_> {
         matcher.method = one["method"].as_str().and_then(|method| method.parse().ok());
         for wanted in items(&one["headers"]) {
             let name = header_name(&wanted["name"])?;
-            // Of names that differ only in case, the first counts.
+            // If header names differ only in case, the first one counts.
             if matcher.headers.iter().all(|(known, _)| *known != name) {
                 matcher.headers.push((name, self.text_match(wanted)?));
             }

@@ -61,7 +61,7 @@ pub struct Protocol {
 #[derive(Clone, Debug)]
 pub struct Matcher {
     pub(crate) path: PathMatch,
-    /// Of the path as it was written: the longer one goes first.
+    /// The length of the path as it was written. The longer path takes precedence.
     pub(crate) length: usize,
     /// The path as it was written, if it is a regular expression of an Ingress. Of two of one length, the greater goes first.
     pub(crate) pattern: Option<Arc<str>>,
@@ -207,7 +207,8 @@ impl Matcher {
 }
 
 impl Rule {
-    /// Of a route that is not accepted: it has no backend, so its requests get an error.
+    /// Returns a rule for a route that is not accepted. The rule has no backend, so its requests
+    /// get an error.
     pub(crate) fn without_backend(origin: Arc<Origin>, matcher: Matcher) -> Arc<Rule> {
         Arc::new(Rule { origin, matcher, backends: Vec::new(), settings: Arc::default() })
     }

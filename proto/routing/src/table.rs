@@ -54,9 +54,11 @@ pub struct Frontend {
     pub self_signed: bool,
     /// Ingresses are served here, so it has several tenants even at an own address.
     pub(crate) has_ingresses: bool,
-    /// By `shop.example`, by `.example` for `*.example`, and by the empty name for any host.
+    /// The hosts, keyed by name: `shop.example` as it is, `.example` for `*.example`, and the empty
+    /// name for any host.
     pub(crate) hosts: HashMap<Arc<str>, Host>,
-    /// Of all names that are claimed or reserved, on whichever port. At a Gateway's own address, only for its ListenerSets.
+    /// The owners of all names that are claimed or reserved, on any port. At a Gateway's own
+    /// address, they apply only to its ListenerSets.
     pub(crate) owners: Arc<ByPattern<Owner>>,
 }
 
@@ -73,7 +75,7 @@ pub(crate) struct Owner {
 
 #[derive(Debug, Default)]
 pub(crate) struct Host {
-    /// In the order of precedence.
+    /// The host's rules, in order of precedence.
     pub entries: Vec<Entry>,
     /// For any host, if several namespaces have entries: their indices in the order of their claims.
     pub by_claim: Vec<usize>,
@@ -87,7 +89,7 @@ pub(crate) struct Host {
 #[derive(Debug)]
 pub(crate) struct Certificate {
     pub secret: ObjectKey,
-    /// Of the Ingress or the Gateway.
+    /// The namespace of the Ingress or the Gateway.
     pub namespace: Arc<str>,
     /// The namespace that owns the host.
     pub owner: Arc<str>,

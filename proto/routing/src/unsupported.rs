@@ -52,7 +52,7 @@ pub(crate) struct Verdict {
     pub has_foreign_paths: bool,
     /// Another controller would not serve it in plain HTTP.
     pub needs_https: bool,
-    /// Those that close it come first.
+    /// The problems found, starting with the ones that close the Ingress.
     pub problems: Vec<Problem>,
 }
 

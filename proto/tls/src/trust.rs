@@ -11,7 +11,7 @@ use crate::material::TlsMaterial;
 use crate::pem::{Error, chain, key};
 use crate::verifier;
 
-/// By what a server is known.
+/// How a client verifies a server's certificate.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Trust {
     /// CA certificates in PEM; empty: those that the machine knows.

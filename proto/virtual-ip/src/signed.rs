@@ -51,13 +51,15 @@ pub struct Session {
     id: u64,
     counter: u64,
     recent: BTreeMap<IpAddr, (Claim, Instant)>,
-    /// Of others, to be signed.
+    /// Nonces from peers that are waiting to be signed.
     nonces: Vec<u64>,
     next_response: Instant,
     challenges: Vec<Frame>,
-    /// By session and certificate, so that no machine can raise the counter of another.
+    /// The peers, keyed by session and certificate, so that no machine can raise the counter of
+    /// another.
     peers: BTreeMap<(u64, Vec<u8>), Peer>,
-    /// By session: the index of the next fragment, and those before it.
+    /// Incomplete messages, keyed by session: the index of the next fragment, and the bytes
+    /// received so far.
     partial: BTreeMap<u64, (u8, Vec<u8>)>,
 }
 

@@ -21,7 +21,8 @@ use crate::link::{Interface, Link, Subnets};
 use crate::signed::Session;
 
 const LIFETIME_SECONDS: u32 = 2;
-/// Of an address that nobody took when the process ended: the next process takes it over without a gap.
+/// The lifetime of an address that no other machine took when the process ended. It lets the next
+/// process take the address over without a gap.
 const RESTART_SECONDS: u32 = 10;
 const HAND_OVER_TIMEOUT: Duration = Duration::from_millis(700);
 const READ_INTERFACES_EVERY: Duration = Duration::from_secs(2);

@@ -237,7 +237,7 @@ pub fn survey(volume: &Volume, claim: Option<&Owner>, responses: &Responses) -> 
         Some(own) => provenance.is_newer_than(own),
         None => provenance.generation >= volume.generation(),
     });
-    // Of two copies that are the same or have diverged, the first stays the choice.
+    // If two copies are the same or have diverged, the first one stays chosen.
     let is_superior = |one: &Provenance, other: &Provenance| one.is_newer_than(other) && !other.is_newer_than(one);
     let newer = rivals
         .into_iter()

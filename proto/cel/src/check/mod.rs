@@ -32,7 +32,7 @@ pub(crate) enum Reference {
 pub(crate) struct Checked {
     pub root: Expression,
     pub offsets: Vec<u32>,
-    /// By the numbers of the nodes.
+    /// The type of each node, indexed by node number.
     pub types: Vec<Type>,
     pub references: HashMap<u32, Reference>,
 }

@@ -84,7 +84,7 @@ fn one_port_is_opened_to_pods_and_nothing_else_to_anybody() {
         assert!(!arrives("10.244.0.5", "10.96.0.10:54"));
         assert!(!arrives("10.244.0.5", "127.0.0.1:53"));
         assert!(!arrives("10.96.0.10", "10.96.0.10:53"));
-        // Who reloads iptables' rules gets them back as they were.
+        // The rules can be saved with iptables, so that a reload restores them as they were.
         let saved = run("iptables-nft-save");
         assert!(saved.contains("--dport 53"), "{saved}");
         barriers::take_back("test").expect("taken back");

@@ -1,4 +1,5 @@
-//! Who a process is and who it speaks with: mutual TLS with identities from the cluster's CA.
+//! The identities of a process and of its peers: mutual TLS with certificates from the cluster's
+//! CA.
 //!
 //! An identity is a client certificate's common name (the user) and organizations (the groups), as Kubernetes reads them.
 

@@ -12,7 +12,8 @@ const MAX_AUTHORITIES: usize = 256;
 
 pub struct Authority {
     bundle: Bundle,
-    /// By the name of their issuer. Whoever can write the lists can write the CAs too, so their signatures would add nothing.
+    /// The revocation lists, keyed by issuer name. Their signatures would add nothing: a user who
+    /// can write the lists can write the CAs too.
     revocations: HashMap<Vec<u8>, Revocations>,
 }
 

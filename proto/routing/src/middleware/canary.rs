@@ -11,7 +11,7 @@ pub struct Canary {
     /// Without a value, `always` and `never` decide.
     header: Option<(HeaderName, Option<TextMatch>)>,
     pub cookie: Option<String>,
-    /// Of `total`, for the requests that nothing else decides.
+    /// The canary's share, out of `total`, of the requests that nothing else decides.
     pub weight: u32,
     pub total: u32,
 }

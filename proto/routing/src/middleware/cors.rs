@@ -16,7 +16,7 @@ const MAX_AGE: u32 = 1_728_000;
 
 #[derive(Debug)]
 pub struct Cors {
-    /// In lower case, each with at most one `*`. None for any.
+    /// The allowed origins, in lower case, each with at most one `*`. `None` allows any origin.
     origins: Option<Vec<String>>,
     headers: Vec<(HeaderName, HeaderValue)>,
     /// Headers of a request that the response repeats under another name. Browsers take no `*` with credentials.

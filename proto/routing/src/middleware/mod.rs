@@ -33,7 +33,7 @@ pub struct Middleware {
     pub cors: Option<Arc<Cors>>,
     pub limits: Option<Arc<Limits>>,
     pub sign_on: Option<Arc<SignOn>>,
-    /// Of `configuration-snippet`.
+    /// The contents of the `configuration-snippet` annotation.
     pub snippet: Option<Arc<Snippet>>,
     pub server_snippet: Option<Arc<Snippet>>,
     /// An allowed address, a password or a sign-on is enough without the others.
@@ -50,7 +50,7 @@ pub struct Middleware {
 #[derive(Clone, Debug)]
 pub struct Mirror {
     pub target: Target,
-    /// Of the requests, from 0 to 1.
+    /// The fraction of requests to mirror, from 0 to 1.
     pub share: f64,
 }
 
@@ -113,7 +113,7 @@ impl Middleware {
 /// What one client may ask of one Ingress on one node.
 #[derive(Debug, Default)]
 pub struct Limits {
-    /// By the second, and by the minute.
+    /// The rate limits per second and per minute.
     pub rates: [Option<Rate>; 2],
     pub concurrent: Option<u32>,
     pub exempt: Vec<IpNet>,

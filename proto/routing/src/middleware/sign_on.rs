@@ -21,7 +21,8 @@ pub struct SignOn {
     /// The path and the query.
     pub target: Template,
     pub method: Method,
-    /// In their order, on top of the client's own. An empty value removes its header.
+    /// Headers that are set, in order, on top of the client's own. An empty value removes its
+    /// header.
     pub request_headers: Vec<(HeaderName, Template)>,
     /// The backend gets these from the server's response, and never from the client.
     pub response_headers: Vec<HeaderName>,
@@ -33,7 +34,7 @@ pub struct SignOn {
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct SignOnServer {
-    /// In lower case. An IPv6 address has its brackets.
+    /// The server's host, in lower case. An IPv6 address keeps its brackets.
     pub host: Arc<str>,
     pub port: u16,
     pub tls: bool,

@@ -22,7 +22,8 @@ pub(super) struct Claim<'a> {
     /// A route claims for the namespace of its Gateway or ListenerSet, whose author has admitted it.
     pub namespace: &'a Arc<str>,
     pub since: Since,
-    /// Of the object, in seconds. Of equal rules that both stand, the older one goes first.
+    /// The object's creation time, in seconds. If two equal rules both stand, the older one goes
+    /// first.
     pub created: i64,
     pub shares: &'a Arc<[String]>,
     pub origin: &'a Arc<Origin>,

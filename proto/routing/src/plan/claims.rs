@@ -57,7 +57,8 @@ pub(super) fn settle(mut claims: Vec<Claim<'_>>, before: &Owners, reservations: 
             frontend.owners = ownership.names.clone();
         }
         for (name, host) in &mut frontend.hosts {
-            // Of equal rules the owner's goes first, then the earlier guest's, then a closed one, and then the older.
+            // Among equal rules, the owner's goes first, then the earlier guest's, then a closed
+            // rule, and then the older rule.
             host.entries.sort_by_key(|Entry { rule, owner, since, .. }| {
                 let is_guest = rule.origin.kind == Kind::Ingress && rule.origin.key.namespace != *owner;
                 (rule.matcher.precedence(), (is_guest && since.is_recorded()).then_some(*since), !rule.settings.closed)

@@ -16,7 +16,7 @@ use crate::rule::Weighted;
 #[derive(Default)]
 pub struct Forwarding {
     pub forwards: Forwards,
-    /// Those with a parent of our classes.
+    /// Reports on the routes that have a parent of one of our classes.
     pub routes: Vec<PortRouteReport>,
 }
 
@@ -37,7 +37,8 @@ pub fn plan_forwards(objects: &Objects, routes: &[Arc<PortRoute>], plan: &mut Pl
     let ours: HashMap<_, _> = gateways.map(|(index, report)| (report.gateway.origin.key.clone(), index)).collect();
     let mut forwarding = Forwarding::default();
     forwarding.forwards.exclusive = exclusive::addresses(objects).collect();
-    // By the indices of a Gateway and of its listener: those of the reports on its routes.
+    // The ranks and report indices of the attached routes, keyed by Gateway index and listener
+    // index.
     let mut attached: BTreeMap<(usize, usize), Vec<(Rank, usize)>> = BTreeMap::new();
     for route in routes {
         let mut parents = Vec::new();

@@ -38,9 +38,10 @@ pub(super) fn arrange(plan: &mut Plan) {
     }
 }
 
-/// Those whose whole path an earlier rule of another namespace takes. What regular expressions take is not worked out.
+/// Returns the entries whose whole path is taken by an earlier rule of another namespace. What
+/// regular expressions match is not worked out.
 fn shadowed(host: &Host) -> Vec<&Entry> {
-    // By the path, and whether it is exact.
+    // `first` is keyed by the path and by whether the match is exact.
     let (mut first, mut shadowed) = (HashMap::<(&str, bool), (usize, &Entry)>::new(), Vec::new());
     for (turn, entry) in host.by_claim.iter().map(|index| &host.entries[*index]).enumerate() {
         let matcher = &entry.rule.matcher;

@@ -49,7 +49,7 @@ pub struct Objects {
     pub routes: Vec<Arc<Route>>,
     pub grants: Vec<Arc<ReferenceGrant>>,
     pub namespaces: Vec<Arc<Namespace>>,
-    /// Those that give Gateways and IngressClasses their own addresses.
+    /// The Services that give Gateways and IngressClasses their own addresses.
     pub services: Vec<Arc<Service>>,
     /// No Gateway has one of these to itself.
     pub node_addresses: HashSet<IpAddr>,
@@ -78,14 +78,15 @@ pub type Owners = HashMap<Arc<str>, Arc<str>>;
 #[derive(Default)]
 pub struct Plan {
     pub table: Table,
-    /// Those of our classes.
+    /// The Ingresses of our classes.
     pub ingresses: Vec<Arc<Ingress>>,
     pub gateways: Vec<GatewayReport>,
-    /// Those with a parent of our classes.
+    /// Reports on the routes that have a parent of one of our classes.
     pub routes: Vec<RouteReport>,
     /// For the next plan.
     pub owners: Owners,
-    /// Those of `owners` that the next plan could not work out alone: of ports, and of hosts that several namespaces claim.
+    /// The entries of `owners` that the next plan could not work out alone: the owners of ports,
+    /// and of hosts that several namespaces claim.
     pub contested: BTreeMap<String, String>,
     /// The first host that each object did not get.
     pub conflicts: HashMap<Arc<Origin>, Problem>,
@@ -102,10 +103,10 @@ pub struct Order {
 pub struct GatewayReport {
     pub gateway: Arc<Gateway>,
     pub rejected: Option<Problem>,
-    /// Of its own Service, if its class gives it one.
+    /// The type of the Gateway's own Service, if its class gives it one.
     pub service_type: Option<&'static str>,
     pub own_addresses: Vec<IpAddr>,
-    /// In the order of the Gateway's.
+    /// A report for each listener, in the order of the Gateway's listeners.
     pub listeners: Vec<ListenerReport>,
 }
 
@@ -123,7 +124,7 @@ impl GatewayReport {
 pub struct ListenerReport {
     pub conflict: Option<Problem>,
     pub unresolved: Option<Problem>,
-    /// Those that it may use.
+    /// The certificates that the listener may use.
     pub certificates: Vec<ObjectKey>,
     pub attached_routes: u32,
     pub is_served: bool,

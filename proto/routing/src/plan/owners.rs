@@ -12,7 +12,7 @@ use crate::hosts::{ByPattern, Pattern};
 use crate::meta::{Kind, includes};
 use crate::table::Owner;
 
-/// Who has a set of names, and so all smaller sets that nobody had before.
+/// The namespace that holds a set of names, and with it all smaller sets that had no holder before.
 #[derive(Clone)]
 struct Holder<'a> {
     namespace: &'a Arc<str>,
@@ -25,7 +25,7 @@ struct Holder<'a> {
     by_ingress: Option<Since>,
 }
 
-/// Who wants one set of names.
+/// The reservation and the claims that compete for one set of names.
 #[derive(Default)]
 struct Wanted<'a> {
     reservation: Option<&'a Arc<str>>,
@@ -46,7 +46,8 @@ fn claimant<'a>(claim: &Claim<'a>, reserved_for: Option<&Arc<str>>) -> &'a Arc<s
 
 impl<'a> Ownership<'a> {
     pub fn decide(claims: &'a [Claim<'a>], before: &Owners, reservations: &'a Reservations, plan: &mut Plan) -> Self {
-        // By the length of their names, so that a set is decided before those that it contains.
+        // The patterns are sorted by the length of their names, so that a set is decided before the
+        // sets that it contains.
         let mut wanted: BTreeMap<(usize, Pattern<'a>), Wanted<'a>> = BTreeMap::new();
         let (mut reserved, mut holders, mut names) = (ByPattern::default(), ByPattern::default(), ByPattern::default());
         for (host, namespace) in reservations.iter() {

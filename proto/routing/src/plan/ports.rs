@@ -34,7 +34,7 @@ impl Wanted<'_> {
 
 #[derive(Default)]
 pub(super) struct Ports<'a> {
-    /// Of each port of the nodes' addresses.
+    /// The protocol of each port on the nodes' addresses.
     protocols: HashMap<ListenerPort, PortProtocol>,
     /// The one Gateway or ListenerSet that has such a port for TCP or UDP, where no hostname tells two apart.
     holders: HashMap<ListenerPort, &'a ObjectKey>,

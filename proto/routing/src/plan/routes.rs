@@ -16,7 +16,7 @@ use crate::route::Route;
 use crate::rule::{Matcher, Rule, Target};
 use crate::table::Site;
 
-/// Of one route: its matches, times its hosts, times its ports.
+/// The most claims that one route may make: its matches, times its hosts, times its ports.
 const MAX_CLAIMS: usize = 10_000;
 
 type Rules = Vec<(Arc<Rule>, Option<Arc<Middleware>>)>;

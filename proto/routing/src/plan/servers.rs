@@ -18,7 +18,8 @@ use crate::unsupported::UNSUPPORTED;
 /// A namespace and a host.
 type Key<'a> = (&'a str, &'a str);
 
-/// Of what several Ingresses ask for, the oldest one's counts.
+/// The settings that apply to a whole host. If several Ingresses ask for a setting, the oldest
+/// Ingress wins.
 #[derive(Default)]
 struct Server<'a> {
     has_certificate: bool,
@@ -40,7 +41,8 @@ pub(super) struct Servers<'a> {
     /// Each with the index of its rule.
     canaries: HashMap<(Key<'a>, &'a Written), (&'a Ingress, usize)>,
     all_canaries: Vec<&'a Ingress>,
-    /// By the name of the canary, and the index of its rule.
+    /// The canary rules that have been merged, identified by the canary's name and the rule's
+    /// index.
     merged: HashSet<(Key<'a>, usize)>,
 }
 

@@ -56,7 +56,8 @@ pub(super) fn add<'a>(objects: &'a Objects, members: &mut Vec<Member<'a>>) {
     }
 }
 
-/// Of listeners that cannot both be served, the Gateway's goes first, and then the one that was there first.
+/// Reports conflicts between listeners that cannot both be served. The Gateway's own listener wins,
+/// and then the listener that was there first.
 pub(super) fn report_conflicts(members: &mut [Member<'_>]) {
     let mut all = Vec::new();
     for (at, member) in members.iter().enumerate() {

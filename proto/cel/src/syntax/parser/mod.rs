@@ -25,7 +25,7 @@ type Parsed<T = Expression> = Result<T, Stop>;
 #[derive(Debug)]
 pub(crate) struct Parsing {
     pub root: Expression,
-    /// By the numbers of the nodes.
+    /// The position of each node in the source, indexed by node number.
     pub offsets: Vec<u32>,
 }
 

@@ -11,7 +11,7 @@ use crate::transport::Transport;
 
 #[derive(Default)]
 struct Cluster {
-    /// By their kinds and keys.
+    /// The stored objects, keyed by kind and object key.
     stored: BTreeMap<(String, String), Value>,
     reservations: Reservations,
     plan: Plan,

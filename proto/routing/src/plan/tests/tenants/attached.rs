@@ -8,7 +8,7 @@ pub fn open(mut gateway: Value) -> Value {
     gateway
 }
 
-/// Of the Gateway `g` in that namespace.
+/// Returns a ListenerSet whose parent is the Gateway `g` in `namespace`.
 pub fn set(namespace: &str, listeners: &[(&str, u16, &str)]) -> Value {
     let listeners = &gateway("", listeners)["spec"]["listeners"];
     json!({ "kind": "ListenerSet", "spec": { "parentRef": { "namespace": namespace, "name": "g" }, "listeners": listeners } })
@@ -25,7 +25,8 @@ fn port_route(kind: &str, backend: Value) -> Value {
 }
 
 impl Cluster {
-    /// Of each listener of a ListenerSet or a Gateway: why it is not served, or `+`.
+    /// Returns, for each listener of a ListenerSet or a Gateway, the reason why it is not served,
+    /// or `+` if it is.
     fn listeners(&self, kind: &str, namespace: &str) -> Vec<&str> {
         let mut all = self.plan.gateways.iter();
         let report =
