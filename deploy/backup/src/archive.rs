@@ -123,7 +123,7 @@ pub fn unpack(file: &Path, directory: &Path, passphrases: &Passphrases) -> io::R
     } else if !beginning.starts_with(&GZIP_MAGIC) {
         return Err(io::Error::other("it was not made by `keelson backup`"));
     } else if passphrases.is_demanded {
-        // Who could replace an encrypted backup by one of their own would otherwise go unnoticed.
+        // Otherwise an attacker could replace an encrypted backup with a plain one unnoticed.
         return Err(io::Error::other("it is not encrypted, though a passphrase is given"));
     } else {
         file
@@ -157,8 +157,8 @@ fn check_stream<R: Read>(mut open: impl FnMut() -> io::Result<R>) -> Result<(), 
 }
 
 impl Index {
-    /// Of a backup without a passphrase, whose checksum is not checked. None if it has none that can be read just now, which
-    /// is no proof of damage.
+    /// Reads the index of a backup without a passphrase, and does not verify the checksum. Returns
+    /// `None` if no index can be read just now, which is no proof of damage.
     pub fn peek(file: &Path) -> Option<Index> {
         let mut archive = tar::Archive::new(GzDecoder::new(File::open(file).ok()?).take(MAX_INDEX_BYTES));
         let first = archive.entries().ok()?.next()?.ok().filter(|first| *first.path_bytes() == *INDEX.as_bytes())?;

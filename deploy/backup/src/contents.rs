@@ -20,8 +20,9 @@ use keelson_terminal::Result;
 use super::archive::{ELSEWHERE, Entry, Missing};
 use super::references::{self, Kind, Reference};
 
-/// In the configuration directory. A token may be revoked since, and a member's record is of the store that was. The schedule is in
-/// the store. With an import's record, a restore for a trial could move the real volumes.
+/// The entries of the configuration directory that a backup leaves out. A token may have been
+/// revoked since, a member's record belongs to the former store, and the schedule is in the store.
+/// With an import's record, a trial restore could move the real volumes.
 const LEFT_OUT: [&str; 6] = ["tokens", "members", "backups.json", "backups.key", "import.json", LOST_AND_FOUND];
 const MAX_ENTRIES: usize = 10_000;
 const MAX_BYTES: u64 = 256 << 20;

@@ -94,7 +94,8 @@ pub fn list(layout: &Layout) -> Result<Vec<Local>> {
     Ok(files::all_names(&directory(layout))?.into_iter().filter_map(read).collect())
 }
 
-/// Those of the store that the newest one is of. If they cannot be listed there are none, and the next attempt says why.
+/// Returns the local backups of the same store as the newest backup. If listing fails, the result
+/// is empty and the next attempt reports why.
 pub fn current(layout: &Layout) -> Vec<Local> {
     let mut all = list(layout).unwrap_or_default();
     let store = all.iter().rev().find_map(Local::store);
@@ -173,7 +174,8 @@ fn prune(layout: &Layout, settings: &Settings, store: u64, is_thorough: bool) ->
     gone.iter().try_for_each(|backup| files::remove(&backup.file))
 }
 
-/// Those that are whole, and those that are damaged and older than a whole one. The rest is left alone.
+/// Returns the intact backups, and the damaged backups that are older than an intact one. The rest
+/// are left alone.
 fn classify(
     backups: Vec<Local>,
     check: impl Fn(&Local) -> Result<(), Failure<std::io::Error>>,
@@ -190,7 +192,8 @@ fn classify(
     (whole, damaged)
 }
 
-/// Those that go, of backups in their order. With `erases`, none stays that has a key or a plain Secret that the newest has not.
+/// Returns the backups to delete; `backups` must be ordered oldest first. With `erases`, no backup
+/// is kept that has an encryption key or a plain Secret that the newest lacks.
 fn surplus(backups: &[Local], limit: u64, erases: bool) -> Vec<&Local> {
     let Some((newest, earlier)) = backups.split_last() else { return Vec::new() };
     let (mut kept, mut bytes, mut surplus) = (1, newest.bytes, Vec::new());

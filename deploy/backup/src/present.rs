@@ -34,7 +34,7 @@ pub struct Present {
     /// Unless it may be stale, no acknowledged write has a later one.
     pub revision: i64,
     pub may_be_stale: bool,
-    /// Of its keys and values.
+    /// The size of the store's keys and values.
     pub bytes: u64,
 }
 
@@ -85,7 +85,8 @@ impl Present {
         Ok(false)
     }
 
-    /// Of the store and these files. Two are equal if only heartbeats and Events lie between them.
+    /// Returns a fingerprint of the store and these files. Two fingerprints are equal if only
+    /// heartbeats and Events were written between them.
     pub async fn fingerprint(&self, contents: &Contents) -> Result<String> {
         let mut hash = Sha256::new();
         let all = RangeRequest { key: "\0".into(), range_end: "\0".into(), keys_only: true, ..Default::default() };

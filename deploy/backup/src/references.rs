@@ -21,7 +21,7 @@ pub enum Kind {
 
 pub type Reference = (String, Kind);
 
-/// By the name of a flag or of a field. Upstream's names end in what they are.
+/// Returns the kind of path that a flag or field holds. Upstream's names end in what they refer to.
 fn kind_of(name: &str) -> Option<Kind> {
     let ends_in = |endings: &[&str]| endings.iter().any(|ending| name.ends_with(ending));
     match name {
@@ -75,7 +75,8 @@ pub fn by_default(cluster: &Cluster) -> Vec<Reference> {
     all
 }
 
-/// Of a kubeconfig, a file of flags, or one of upstream's configuration kinds.
+/// Returns the paths referenced by a kubeconfig, a file of flags, or one of upstream's
+/// configuration kinds.
 pub fn of_document(document: &Value) -> Vec<Reference> {
     let kind = document["kind"].as_str().unwrap_or_default();
     let of_field = |(name, text): (&str, &str)| match name {
@@ -86,7 +87,7 @@ pub fn of_document(document: &Value) -> Vec<Reference> {
     texts("", document).into_iter().flat_map(of_field).collect()
 }
 
-/// Of containerd's `hosts.toml`.
+/// Returns the files that containerd's `hosts.toml` refers to.
 pub fn of_hosts(document: &Value) -> Vec<Reference> {
     let files =
         texts("", document).into_iter().filter(|(name, path)| matches!(*name, "ca" | "client") && !path.is_empty());

@@ -52,7 +52,7 @@ impl Shelf {
         }
     }
 
-    /// Of the file system that a directory is on, or would be made on.
+    /// Returns the mount point of the file system that the directory is on, or would be created on.
     pub fn mount_point(&self) -> Option<PathBuf> {
         let Self::Directory(directory) = self else { return None };
         let existing = directory.ancestors().find_map(|above| above.canonicalize().ok())?;
@@ -60,7 +60,7 @@ impl Shelf {
         existing.ancestors().take_while(|above| device(above) == device(&existing)).last().map(Path::to_owned)
     }
 
-    /// Those that begin so, in their order.
+    /// Returns the names that start with `beginning`, sorted.
     pub async fn names(&self, beginning: &str) -> Result<Vec<String>> {
         let mut names = match self {
             Self::Directory(directory) => {

@@ -25,7 +25,7 @@ pub struct Summary {
     pub revision: i64,
     /// How the values of Secrets begin, also those of revisions that were replaced.
     pub encryption_keys: BTreeSet<String>,
-    /// Of the Secrets, and of whatever else is encrypted: the last revision.
+    /// The last revision of each Secret, and of every other encrypted key.
     newest: HashMap<Bytes, i64>,
     /// The last revision of each PersistentVolume, and whether it exists at that.
     volumes: HashMap<Bytes, (i64, bool)>,

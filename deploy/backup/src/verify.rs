@@ -48,7 +48,7 @@ pub struct Verified {
 #[serde(default)]
 struct Decryption {
     readable: u64,
-    /// Of a KMS plugin that does not respond here.
+    /// How many values were not checked because their KMS plugin does not respond here.
     unchecked: u64,
     unreadable: u64,
     reasons: Vec<String>,

@@ -78,7 +78,8 @@ fn listed<'a>(node: &'a Value, annotation: &str) -> Vec<&'a str> {
         .collect()
 }
 
-/// In a merge patch, null removes an annotation.
+/// Returns the items as a comma-separated annotation value. An empty list becomes null, which
+/// removes the annotation in a merge patch.
 fn list(items: &[&str]) -> Value {
     if items.is_empty() { Value::Null } else { items.join(",").into() }
 }

@@ -24,7 +24,8 @@ pub async fn boot(layout: &Layout) -> Result<()> {
     let earlier = if restart_mark(layout).exists() { running(layout) } else { Vec::new() };
     files::remove(&restart_mark(layout))?;
     daemon::boot(layout, kept::returned_to(layout))?;
-    // Those with new settings or binaries have just been replaced.
+    // Processes with new settings or binaries have just been replaced, so only the others are
+    // restarted.
     for (name, _) in earlier.iter().filter(|(_, record)| record.is_alive()) {
         if let Err(error) = restart::restart(layout, name).await {
             // A unit that fails would leave its supervisor behind.

@@ -14,7 +14,7 @@ use super::{MAX_BACKUP_TIME, POLL, RESYNC, attempt};
 use crate::report::{self, Report};
 use crate::{local, workspace};
 
-/// In each interval, the store is checked for changes so many times.
+/// How many times per backup interval the store is checked for changes.
 const CHECKS: u32 = 4;
 
 /// Never returns.

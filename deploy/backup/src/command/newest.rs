@@ -15,7 +15,7 @@ use crate::passphrase::Passphrases;
 use crate::schedule::record::{self, View};
 use crate::{Schedule, Shelf, local, verify};
 
-/// Of the scheduled ones, which may have to be downloaded.
+/// How many scheduled backups are tried at most, since they may have to be downloaded.
 const MAX_TRIED: usize = 5;
 const LIST_TIMEOUT: Duration = Duration::from_secs(20);
 const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(600);
@@ -55,7 +55,8 @@ impl Good {
     }
 }
 
-/// Of this server's local and scheduled backups and that of its last upgrade, the newest that verifies. The store need not run.
+/// Returns the newest backup that verifies, among this server's local backups, its scheduled
+/// backups and the backup of its last upgrade. The store need not be running.
 pub async fn newest_good(layout: &Layout) -> Result<Good> {
     let (mut good, mut failures) = (None, Vec::new());
     let own = local::list(layout).inspect_err(|error| failures.push(error.to_string()));

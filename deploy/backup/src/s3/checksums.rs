@@ -19,7 +19,8 @@ const MD5: Checksums = Checksums { md5: true, sha256: false };
 const SHA256: Checksums = Checksums { md5: false, sha256: true };
 const BOTH: Checksums = Checksums { md5: true, sha256: true };
 
-/// In the order in which they are tried. Content-MD5 is as old as S3.
+/// The checksum combinations for uploads, in the order in which they are tried. Content-MD5 is as
+/// old as S3.
 pub const OF_UPLOADS: [Checksums; 4] = [MD5, BOTH, SHA256, NONE];
 pub const OF_DELETIONS: [Checksums; 3] = [NONE, MD5, SHA256];
 

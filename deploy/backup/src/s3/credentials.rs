@@ -40,7 +40,8 @@ pub struct Keys {
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Credentials {
-    /// Those of a file are stored too, as they were at the last backup, for a server that does not have the file.
+    /// The access keys. Keys from a file are stored too, as they were at the last backup, for a
+    /// server that does not have the file.
     #[serde(flatten)]
     pub(super) keys: Keys,
     /// With the profile.
@@ -154,7 +155,8 @@ impl Credentials {
         self.keys.session_token.is_some() && self.credentials_file.is_none()
     }
 
-    /// By which a command gets at the same keys. None are needed if they came from the environment.
+    /// Returns the flags with which a command gets the same keys. No flags are needed if the keys
+    /// came from the environment.
     pub fn flags(&self) -> Vec<(&'static str, String)> {
         match (&self.metadata_endpoint, &self.credentials_file) {
             (Some(url), _) => vec![("--s3-instance-role", String::new()), ("--s3-metadata-endpoint", url.clone())],

@@ -155,7 +155,7 @@ impl Bucket {
         self.credentials.flags().is_empty()
     }
 
-    /// By which a command reaches it, each with its value.
+    /// Returns the flags with which a command reaches this bucket, each with its value.
     pub fn flags(&self) -> Vec<(&'static str, String)> {
         let mut flags = vec![("--s3-endpoint", self.endpoint.clone()), ("--s3-region", self.region.clone())];
         flags.extend(self.ca_files.iter().map(|file| ("--s3-ca-file", file.display().to_string())));

@@ -13,7 +13,7 @@ use object_store::{ListResult, ObjectStoreExt};
 use super::Bucket;
 use super::checksums::{self, Checksums};
 
-/// Of one listing, with up to 1,000 keys each.
+/// The most pages in one listing. A page has up to 1,000 keys.
 const MAX_PAGES: usize = 1000;
 /// A backup can outlast a session token, so the file with the keys is read again after this.
 const LIFETIME: Duration = Duration::from_secs(60);

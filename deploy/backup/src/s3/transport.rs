@@ -19,9 +19,9 @@ use super::tls;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const METADATA_TIMEOUT: Duration = Duration::from_secs(2);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-/// Of one upload, part or download.
+/// The timeout for one upload, part or download.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3600);
-/// Of everything but a download.
+/// The size limit for every response except a download.
 const MAX_RESPONSE_BYTES: usize = 4 << 20;
 
 /// A service that has never responded is tried only for this long, because its address is most likely wrong.

@@ -27,7 +27,7 @@ pub struct End {
     #[serde(flatten)]
     pub(super) object: Ref,
     labels: BTreeMap<String, String>,
-    /// Of what is no pod that the caller may see.
+    /// The address, if this end is not a pod that the caller may see.
     address: String,
 }
 

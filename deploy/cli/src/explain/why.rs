@@ -184,7 +184,8 @@ fn in_one_line(cause: &Cause, width: usize) -> String {
     format!("{:<width$}  {symptom}{}{affects}{changed}", namespace(cause), cause.message)
 }
 
-/// Of a cause outside any namespace, the one in which it is felt, if that is one.
+/// Returns the one namespace that a cause and the objects it affects are in, or `-`. A
+/// cluster-scoped cause thus gets the namespace that it affects, if there is only one.
 fn namespace(cause: &Cause) -> &str {
     let mut all =
         [&cause.object].into_iter().chain(&cause.affected).map(|it| it.namespace.as_str()).filter(|it| !it.is_empty());

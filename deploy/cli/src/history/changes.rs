@@ -13,7 +13,7 @@ use serde_json::Value;
 use super::named::Named;
 use super::when;
 
-/// Of a new object, and of a text that has changed. `-o json` has everything.
+/// How much is shown of a new object, and of a text that has changed. `-o json` shows everything.
 const NEW_FIELDS: usize = 12;
 const TEXT_LINES: usize = 20;
 const LINE_CHARACTERS: usize = 200;

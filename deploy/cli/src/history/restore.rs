@@ -167,7 +167,8 @@ impl Restorer<'_> {
             },
         };
         if let Some((volume, created)) = volume.as_ref().zip(written.as_ref()) {
-            // In a dry run without its namespace, the server has not been able to tell.
+            // In a dry run whose namespace does not exist, the server could not tell whether the
+            // PersistentVolumeClaim gets its volume.
             let is_given = created["spec"]["volumeName"].is_string() && (created != earlier || is_kept(volume));
             outcome.notes.push(about_data(created, volume, is_given));
         }

@@ -17,7 +17,7 @@ use super::tenancy::{self, Tenancy};
 use super::undelete::{Deleted, bring_back};
 
 const MANAGER: &str = "keelson-revert";
-/// Of the fields that a dry run names.
+/// The most fields that a dry run names.
 const MAX_FIELDS: usize = 10;
 
 /// Set an object back to one of its earlier revisions

@@ -16,7 +16,7 @@ pub fn parse(text: &str, now: &Zoned) -> Result<Timestamp> {
         Some(if today <= *now { today } else { today.yesterday().ok()? }.timestamp())
     };
     let named = || (text == "now").then(|| now.timestamp());
-    // In this order, since 14:05:10 is also a span.
+    // The order matters, since 14:05:10 also parses as a time span.
     let time = text.parse().ok().or_else(named).or_else(unix).or_else(on_date).or_else(on_clock).or_else(ago);
     time.ok_or_else(|| {
         Error::new(format!("invalid time {text:?}"))

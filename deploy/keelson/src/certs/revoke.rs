@@ -23,7 +23,8 @@ use super::holders::{self, NODE};
 use crate::installation::person;
 
 const MAY_ACCEPT: &str = "may still accept the certificates";
-/// Of a common name (RFC 5280 allows 64; names of nodes and service accounts are longer).
+/// The length limit for a common name. RFC 5280 allows 64, but the names of nodes and service
+/// accounts are longer.
 const MAX_NAME_LENGTH: usize = 320;
 
 #[derive(Args)]
@@ -146,7 +147,7 @@ fn of_file(layout: &Layout, file: &Path) -> Result<Target> {
     }
 }
 
-/// Those of a kubeconfig's users, or of a PEM file.
+/// Returns the certificates of a kubeconfig's users, or the certificates in a PEM file.
 fn certificates_in(text: &str) -> Vec<Certificate> {
     let parsed = keelson_formats::yaml::parse_yaml(text.as_bytes(), &Default::default());
     let kubeconfig = parsed.map_or(Value::Null, |parsed| parsed.value);

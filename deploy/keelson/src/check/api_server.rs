@@ -201,7 +201,7 @@ fn audit(report: &mut Report, server: &Process) {
     report.add("3.2.2", "The audit policy covers access to Secrets", outcome);
 }
 
-/// By the first rule that applies to any user's GET of any Secret.
+/// Returns the audit level of the first rule that applies to any user's GET of any Secret.
 fn level_of_reading_secrets(policy: &Value) -> String {
     let covers =
         |list: &Value, item: &str| items(list).is_empty() || items(list).iter().any(|own| own == item || own == "*");

@@ -56,7 +56,8 @@ impl Objects {
         })
     }
 
-    /// Those in which users have something to protect: the ones that they made, and any other with a pod.
+    /// Returns the namespaces in which users have something to protect: the ones that they created,
+    /// and any other that has a pod.
     pub fn namespaces_in_use(&self) -> impl Iterator<Item = &Value> {
         self.namespaces.iter().filter(|it| {
             let is_built_in = ["default", "kube-system", "kube-public", "kube-node-lease"].contains(&name(it));
@@ -101,7 +102,7 @@ pub fn full_name(object: &Value) -> String {
     }
 }
 
-/// Of an array; none of anything else.
+/// Returns the items of an array, or an empty slice for any other value.
 pub fn items(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
 }

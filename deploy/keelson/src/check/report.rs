@@ -63,7 +63,7 @@ pub fn fail(reason: impl Into<String>, remediation: impl Into<String>) -> Outcom
     Outcome { status: Status::Fail, ..warn(reason, remediation) }
 }
 
-/// Of several processes of one kind, the first that is worst.
+/// Returns the worst outcome among several processes of one kind. In a tie, the first one wins.
 pub fn worst(outcomes: impl IntoIterator<Item = Outcome>) -> Outcome {
     let first_worst = outcomes.into_iter().min_by_key(|outcome| std::cmp::Reverse(outcome.status));
     first_worst.unwrap_or_else(|| not_applicable("no such process runs on this machine"))

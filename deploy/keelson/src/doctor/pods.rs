@@ -17,7 +17,8 @@ use socket2::{Domain, Socket, Type};
 
 use crate::check::{Outcome, not_applicable, pass, warn, worst};
 
-/// Of each node. One that gets through is enough, since NetworkPolicies may isolate the others.
+/// The most pods that are tried on each node. One that gets through is enough, since
+/// NetworkPolicies may isolate the others.
 const MAX_PODS: usize = 8;
 const TIMEOUT: Duration = Duration::from_secs(2);
 

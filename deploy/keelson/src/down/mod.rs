@@ -197,7 +197,8 @@ fn remove_files(layout: &Layout, cluster: &Cluster) -> Result<()> {
     files::remove_with_parents(&layout.configuration(), layout.root())
 }
 
-/// Those of this cluster's pods: others may keep theirs in the same directory.
+/// Removes only the logs of this cluster's pods: other clusters may keep theirs in the same
+/// directory.
 fn remove_pod_logs(layout: &Layout) -> Result<()> {
     let is_ours = is_of_our_pods(layout);
     for name in files::names(&layout.pod_logs()).iter().filter(|name| is_ours(name)) {
@@ -211,7 +212,7 @@ fn remove_pod_logs(layout: &Layout) -> Result<()> {
             files::remove_with_parents(&link, layout.root())?;
         }
     }
-    // Of pods that went before the purge.
+    // The directories may be left over from pods that were deleted before the purge.
     for directory in [layout.pod_logs(), layout.container_logs()] {
         files::remove_if_empty(&directory, layout.root());
     }

@@ -67,7 +67,8 @@ pub fn check(layout: &Layout, cluster: &Cluster) -> Result<()> {
         }
     }
     for file in with_checksums(layout).into_iter().map(|(file, _)| file).chain([layout.pki_file("sa", "key")]) {
-        // Those of an earlier release or of a backup get theirs. One that is not there needs none.
+        // Files from an earlier release or from a backup get their checksums here. A missing file
+        // needs none.
         let _ = keelson_files::add_checksum(&file);
     }
     remove_old_drafts(layout)

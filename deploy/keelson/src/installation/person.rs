@@ -74,7 +74,7 @@ fn single_authority(text: &str) -> Option<String> {
     let [only] = configuration["clusters"].as_array()?.as_slice() else { return None };
     let authority = only["cluster"]["certificate-authority-data"].as_str()?;
     let is_local = only["cluster"]["server"].as_str()?.starts_with("https://127.0.0.1:");
-    // Who names the server reaches it through a tunnel or a published port.
+    // A kubeconfig with `tls-server-name` reaches the server through a tunnel or a published port.
     let is_given = is_local && only["cluster"]["tls-server-name"].is_null();
     (only["name"] == "keelson" && is_given).then(|| authority.to_owned())
 }

@@ -59,9 +59,9 @@ pub enum Means {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Volumes {
     Stay,
-    /// Those with a standby change places with it if they can, and the others stay.
+    /// Volumes with a standby switch over to it if they can, and the others stay.
     ToStandbys,
-    /// Those that have a claim move, if another node can take them.
+    /// Volumes that have a PersistentVolumeClaim move, if another node can take them.
     MoveIfPossible,
     /// All move, also those of deleted claims, or the drain fails.
     MustMove,

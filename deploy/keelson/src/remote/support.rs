@@ -30,7 +30,7 @@ use serde_json::{Value, json};
 use super::Target;
 use crate::fleet::query::{Route, Selection};
 
-/// Of each log, from its end.
+/// How much of the end of each log is included.
 const LOG_BYTES: u64 = 2 << 20;
 const TIMEOUT: Duration = Duration::from_secs(45);
 const COMMANDS: [&str; 4] = ["status", "config", "doctor", "certs"];

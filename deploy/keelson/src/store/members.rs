@@ -1,4 +1,4 @@
-//! Who belongs to the store.
+//! Commands that show and change the store's membership.
 
 use clap::Subcommand;
 use keelson_formats::terminal::quoted;

@@ -1,8 +1,8 @@
 //! `keelson store`: what an operator does with the Raft store.
 //!
-//! Of a cluster that `keelson up` made, members and certificates are found below `--root`; any other raftstore is reached
-//! with `--endpoints --cacert --cert --key`, spelled as etcdctl spells them. What works on files runs the `raftstore`
-//! binary, which knows them.
+//! For a cluster that `keelson up` made, members and certificates are found below `--root`; any
+//! other raftstore is reached with `--endpoints --cacert --cert --key`, spelled as etcdctl spells
+//! them. Commands that work on files run the `raftstore` binary, which knows their format.
 
 pub mod api_servers;
 mod maintenance;

@@ -104,7 +104,7 @@ pub async fn present_advice(layout: &Layout) -> Result<Option<String>> {
     Ok(advice(members.iter().filter(|member| !member.is_learner).count(), members.iter().any(is_witness)))
 }
 
-/// Those that do not respond, if the others are no majority.
+/// Lists the voters that do not respond, if the remaining voters are not a majority.
 pub fn without_quorum(voters: &[&Report]) -> Option<String> {
     let silent = voters.iter().filter(|report| report.status.is_err());
     let silent: Vec<String> = silent.map(|report| format!("{} ({})", report.member.name, report.url())).collect();

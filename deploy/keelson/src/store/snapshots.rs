@@ -71,7 +71,7 @@ struct Pending {
     /// Commands with the same snapshot and members belong together.
     source: String,
     incarnation: u64,
-    /// Of the restored store. None: the command has not ended.
+    /// The ID of the restored store, or `None` if the command has not finished.
     store_id: Option<u64>,
 }
 

@@ -3,7 +3,8 @@
 use keelson_objects::names;
 use keelson_terminal::Result;
 
-/// Of the identities and keys in `pki`, beside which those of nodes lie.
+/// The names of the components' identities and keys in `pki`. The nodes' files share that
+/// directory.
 pub const COMPONENT_NAMES: [&str; 9] =
     ["admin", "operator", "apiserver", "front-proxy", "controllers", "scheduler", "raftstore", "ca", "sa"];
 

@@ -12,11 +12,11 @@ pub struct Ports {
     pub certificates: u16,
     pub controllers: u16,
     pub scheduler: u16,
-    /// Of the first member; the others follow.
+    /// The client port of the first store member. The other members' ports follow it.
     pub store_client: u16,
     pub store_peer: u16,
     pub store_health: u16,
-    /// Of the first node; with namespaces every node uses the same.
+    /// The port of the first node. With network namespaces, every node uses the same port.
     pub node: u16,
     pub node_health: u16,
     pub proxy_health: u16,

@@ -18,7 +18,8 @@ pub struct Server {
 }
 
 impl Server {
-    /// By the REST listener of its API server. None: `keelson` gives no server that port.
+    /// Returns the server whose API server has its REST listener at `socket`, or `None` if
+    /// `keelson` gives no server that port.
     pub fn at(socket: SocketAddr) -> Option<Server> {
         (0..=u8::MAX)
             .map(|slot| Server { address: socket.ip(), slot })

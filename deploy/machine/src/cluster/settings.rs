@@ -20,13 +20,16 @@ use crate::files;
 /// The version of `cluster.json`; a newer one is refused. An earlier release would run an encrypted node unencrypted.
 const FORMAT: u32 = 6;
 const WITNESS_FORMAT: u32 = 5;
-/// Of every other machine but a witness, which an earlier release would take for a server.
+/// The format for every other machine except a witness, which an earlier release would take for a
+/// server.
 const INCARNATION_FORMAT: u32 = 4;
-/// Of a cluster that has never been restored or recovered. An earlier release would take any other for the first incarnation.
+/// The format for a cluster that has never been restored or recovered. An earlier release would
+/// take any other cluster for the first incarnation.
 const IPV6_FORMAT: u32 = 3;
-/// Of a cluster without IPv6.
+/// The format for a cluster without IPv6.
 const IPV4_FORMAT: u32 = 2;
-/// Of a cluster that has the default ranges and node names, which are all that a release of that format knows.
+/// The format for a cluster with the default ranges and node names, which are all that a release of
+/// that format knows.
 const FIRST_FORMAT: u32 = 1;
 
 pub const DOMAIN: &str = "cluster.local";
@@ -45,7 +48,8 @@ pub enum Network {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cluster {
     pub format: u32,
-    /// Of a server's store; 0 until the first restore or recovery. A worker's is in `keelson_membership::incarnation`.
+    /// The incarnation of a server's store; 0 until the first restore or recovery. A worker's
+    /// incarnation is kept by `keelson_membership::incarnation`.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub incarnation: u64,
     /// Made by `keelson restore --trial`: only a store and an API server, cut off from every network.
@@ -68,7 +72,8 @@ pub struct Cluster {
     /// The ID that the store had when that recovery began.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovering_store: Option<u64>,
-    /// By which others know the machine, as long as it has it: nodes keep the address that they were made with.
+    /// The address by which other machines know this one, for as long as the machine has it: nodes
+    /// keep the address that they were created with.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<IpAddr>,
     /// The user named `address`, so no other one takes its place unasked.
@@ -107,13 +112,14 @@ pub struct Cluster {
     pub ranges: Ranges,
     #[serde(default, skip_serializing_if = "Networking::is_default")]
     pub networking: Networking,
-    /// Of the first machine's one node and store member, if they are not `node-1` and `member-1`.
+    /// The name of the first machine's only node and store member, if they are not `node-1` and
+    /// `member-1`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node_name: Option<String>,
     /// The address of the cluster DNS, if it is not the default of the range.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster_dns: Option<IpAddr>,
-    /// Of the names of Services, if it is not [`DOMAIN`].
+    /// The DNS domain of Service names, if it is not [`DOMAIN`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster_domain: Option<String>,
     /// Members of the store on other machines reach those on this one.
@@ -130,7 +136,7 @@ pub fn is_zero(number: &u64) -> bool {
     *number == 0
 }
 
-/// By component, such as `apiserver: ["--v=4"]`.
+/// Command-line flags, keyed by component, such as `apiserver: ["--v=4"]`.
 pub type Flags = BTreeMap<String, Vec<String>>;
 
 /// What the configuration and the command line said at the last `up`, beside the flags in force.
@@ -139,11 +145,11 @@ pub type Flags = BTreeMap<String, Vec<String>>;
 pub struct Settings {
     /// The configuration file, if it is not the default one.
     pub file: Option<PathBuf>,
-    /// By `--flag`.
+    /// The flags that were given with `--flag`.
     pub given: Flags,
     /// For each flag that names a file, the digest of its content.
     pub digests: BTreeMap<String, String>,
-    /// Of the node agents.
+    /// The environment variables of the node agents.
     pub environment: BTreeMap<String, String>,
     pub labels: BTreeMap<String, String>,
     pub taints: Vec<String>,
@@ -260,7 +266,7 @@ impl Cluster {
         Ports::of(self.slot)
     }
 
-    /// Of a machine that is one node with a name of its own.
+    /// Returns the node name, if the machine is a single node with a name of its own.
     fn own_name(&self) -> Option<&String> {
         self.joined.as_ref().map(|joined| &joined.node).or(self.node_name.as_ref())
     }
@@ -316,7 +322,8 @@ impl Cluster {
         self.joined.is_none() && !self.open_store
     }
 
-    /// Of the store's members on this machine. One that joined has the name of its machine.
+    /// Returns the names of the store's members on this machine. A member that joined has the name
+    /// of its machine.
     pub fn member_names(&self) -> Vec<String> {
         match self.own_name() {
             Some(name) => (0..self.members).map(|_| name.clone()).collect(),
@@ -371,7 +378,7 @@ impl Cluster {
         self.cluster_dns.unwrap_or(self.ranges.dns_address())
     }
 
-    /// Of the names of Services.
+    /// Returns the DNS domain of Service names.
     pub fn domain(&self) -> &str {
         self.cluster_domain.as_deref().unwrap_or(DOMAIN)
     }
@@ -433,7 +440,7 @@ impl Cluster {
         self.gateway(self.ranges.primary()).addr()
     }
 
-    /// By which a node in a namespace is known.
+    /// Returns the addresses by which a node in a network namespace is known.
     pub fn node_addresses(&self, index: usize) -> PerFamily<IpAddr> {
         self.ranges.pods.families().map(|family| self.node_address(family, index).addr())
     }
@@ -449,7 +456,7 @@ impl Cluster {
     }
 }
 
-/// Of a listener at an address, which may be an IPv6 one.
+/// Returns the HTTPS URL of a listener. The address may be IPv6.
 pub fn url(address: IpAddr, port: u16) -> String {
     format!("https://{}", SocketAddr::new(address, port))
 }

@@ -77,7 +77,7 @@ pub fn text(path: &Path) -> Result<String> {
     keelson_formats::text::read(path).map_err(|error| Error::file("read", path, error))
 }
 
-/// Of what is in a directory, sorted; none if it is not there.
+/// Returns the sorted names of a directory's entries, or none if the directory does not exist.
 pub fn names(directory: &Path) -> Vec<String> {
     let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
     let mut names: Vec<String> = entries.filter_map(|entry| entry.file_name().into_string().ok()).collect();
@@ -123,7 +123,7 @@ pub fn directory(path: &Path, mode: u32) -> Result<()> {
 /// A directory for one process at a time, until the lock is dropped. It is made if it is not there.
 pub fn lock(path: &Path) -> Result<Flock<File>> {
     loop {
-        // Who can open it can lock it.
+        // Any user who can open the directory can lock it.
         directory(path, 0o711)?;
         let lock = File::open(path).and_then(|opened| {
             Flock::lock(opened, FlockArg::LockExclusive).map_err(|(_, error)| io::Error::from(error))

@@ -40,7 +40,8 @@ pub fn is_here(address: IpAddr) -> bool {
 
 /// Addresses at which other machines might reach this one, with their interfaces.
 pub fn candidates() -> Vec<(String, IpAddr)> {
-    // Of containers and virtual machines, which are behind this one.
+    // The interface name prefixes of containers and virtual machines, which are behind this
+    // machine.
     const INNER: [&str; 7] = ["cni", "keelson", "docker", "br-", "podman", "virbr", "veth"];
     let is_candidate = |(name, flags, ip): &(String, InterfaceFlags, IpAddr)| {
         let is_of_the_link = match ip {
@@ -111,7 +112,8 @@ fn default_interfaces(table: &str) -> Vec<&str> {
     found.into_iter().map(|(_, interface)| interface).collect()
 }
 
-/// By which lasting address the machine would reach another now. Nothing is sent.
+/// Returns the non-temporary source address from which this machine would reach `other` now. No
+/// packet is sent.
 pub fn source_towards(other: IpAddr) -> Option<IpAddr> {
     let socket = UdpSocket::bind((other.family().unspecified(), 0)).ok()?;
     // Connecting a datagram socket only picks a route.

@@ -82,7 +82,8 @@ impl Addresses {
         }
     }
 
-    /// Of a new cluster that is given no ranges: those of `--node-ip`, or else IPv4 unless the machine has only IPv6.
+    /// Returns the IP families for a new cluster that is given no ranges: the families of
+    /// `--node-ip`, or else IPv4 unless the machine has only IPv6.
     pub fn families(&self) -> PerFamily<Family> {
         if let Some(given) = self.node_ip {
             return given.families();

@@ -13,7 +13,7 @@ fn file(family: Family) -> String {
     format!("/proc/sys/{}", setting(family).replace('.', "/"))
 }
 
-/// In the network namespace of the thread.
+/// Enables IP forwarding in the calling thread's network namespace.
 pub fn enable(family: Family) -> Result<()> {
     let enabled = match family {
         Family::V4 => keelson_files::overwrite(file(family), "1"),

@@ -28,7 +28,7 @@ impl Table {
         mounts::read().map(Table).map_err(|error| Error::file("read", Path::new(mounts::TABLE), error))
     }
 
-    /// Those at a directory and below it.
+    /// Returns the mounts at a directory and below it.
     pub fn within(&self, directory: &Path) -> impl Iterator<Item = &Mount> {
         let directory = real(directory);
         self.0.iter().filter(move |mount| mount.point.starts_with(&directory))
@@ -51,7 +51,7 @@ impl Table {
         self.covered_by(mount).is_some_and(|(device, root)| device == mount.device && root == mount.root)
     }
 
-    /// Those that the agents, containerd, CSI drivers and pods have made.
+    /// Returns the mounts that the agents, containerd, CSI drivers and pods have made.
     pub fn of_pods(&self, layout: &Layout) -> Vec<&Mount> {
         let below = |directory: PathBuf, depth: usize| {
             let depth = real(&directory).iter().count() + depth;
@@ -79,7 +79,8 @@ impl Table {
         found
     }
 
-    /// Those of `chosen` that lie in no other of them, and the copies of those where a directory above is bound a second time.
+    /// Returns the mounts in `chosen` that are not nested in another chosen mount, and their copies
+    /// where a parent directory is bind-mounted a second time.
     fn outermost<'a>(&'a self, chosen: &[&Mount]) -> Vec<&'a Mount> {
         let outermost = chosen.iter().filter(|mount| !chosen.iter().any(|other| other.id == mount.parent));
         let outermost: Vec<_> = outermost.map(|mount| (*mount, self.covered_by(mount))).collect();

@@ -9,7 +9,7 @@ use rtnetlink::Handle;
 
 use crate::cluster::Route;
 
-/// Of the routes that node agents make to other nodes' pods.
+/// The protocol number of the routes that node agents add to other nodes' pods.
 pub(super) const OF_AGENTS: RouteProtocol = RouteProtocol::Other(75);
 pub(super) const OF_WIREGUARD: RouteProtocol = RouteProtocol::Other(keelson_mesh::ROUTING_ID);
 
@@ -28,7 +28,8 @@ pub fn routes() -> Result<Vec<Route>> {
     Ok(messages.iter().filter_map(foreign).collect())
 }
 
-/// Those to nodes on the same link go by the machine's own interface, so no link that is removed takes them along.
+/// Removes the routes with this protocol number. Routes to nodes on the same link use the machine's
+/// own interface, so deleting links does not remove them.
 pub(super) async fn remove(handle: &Handle, protocol: RouteProtocol) -> Result<()> {
     let failed = |error| Error::tried("remove the routes to the pods of other nodes", error);
     let routes = keelson_netlink::routes(handle).await.map_err(failed)?;

@@ -31,7 +31,7 @@ pub fn hide_block_volumes(slot: u8) -> Result<()> {
          ENV{{UDISKS_IGNORE}}=\"1\"\n"
     );
     files::write_volatile(&file, rule.as_bytes(), 0o644)?;
-    // By itself, udev looks for new rules at most every three seconds.
+    // Without a reload, udev checks for new rules at most every three seconds.
     let reloaded = Command::new("udevadm").args(["control", "--reload", "--timeout=10"]).output();
     reloaded.map(drop).map_err(|error| Error::tried("run udevadm", error))
 }

@@ -30,7 +30,7 @@ pub struct Subject {
     pub organizations: Vec<String>,
     pub dns_names: Vec<String>,
     pub addresses: Vec<IpAddr>,
-    /// Of a component. The first is not written into a certificate.
+    /// The incarnation of a component. The first incarnation is not written into a certificate.
     pub incarnation: u64,
 }
 
@@ -175,7 +175,7 @@ pub fn verify(backup: &Layout) -> Result<Certificate> {
 
 /// A new key, and the request by which it gets a certificate.
 pub struct SigningRequest {
-    /// In PEM, as the request.
+    /// The private key, in PEM like the request.
     pub key: String,
     pub pem: String,
 }

@@ -20,9 +20,10 @@ pub struct Certificate {
     pub addresses: Vec<IpAddr>,
     pub begins: Timestamp,
     pub ends: Timestamp,
-    /// In milliseconds since the epoch. When it begins, if its serial number does not say.
+    /// When the certificate was issued, in milliseconds since the epoch. If the serial number does
+    /// not say, this is the start of its validity.
     pub issued_at: i64,
-    /// Of its public key, in hex.
+    /// The SHA-256 digest of the public key, in hex.
     pub key_sha256: String,
     pub incarnation: u64,
 }

@@ -16,7 +16,8 @@ pub fn file_names(cluster: &Cluster) -> Vec<String> {
     table(cluster, &[]).into_iter().map(|(name, _)| name).collect()
 }
 
-/// By which everybody knows the API server: nobody else may have a certificate for one of them.
+/// Returns the DNS names by which all clients know the API server. Nothing else may have a
+/// certificate for one of them.
 pub fn api_names(cluster: &Cluster) -> Vec<String> {
     let whole = format!("kubernetes.default.svc.{}", cluster.domain());
     let [local, name, of_namespace, of_services] =

@@ -35,7 +35,7 @@ pub fn write_for_components(layout: &Layout, cluster: &Cluster, others: &[Server
     control.try_for_each(|component| write(layout, component, &addresses, false))
 }
 
-/// Of all API servers, the one that this machine prefers first.
+/// Returns the gRPC URLs of all API servers, starting with the one that this machine prefers.
 pub fn grpc_addresses(cluster: &Cluster, others: &[Server]) -> Vec<String> {
     let mut addresses: Vec<String> = others.iter().map(|server| url(server.address, server.ports().api_grpc)).collect();
     if cluster.is_server() {

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::cluster::Layout;
 use crate::files;
 
-/// In PEM.
+/// A certificate and its private key, both in PEM.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pair {
     pub certificate: String,

@@ -7,7 +7,8 @@ use keelson_terminal::Result;
 use crate::cluster::Layout;
 use crate::files;
 
-/// In containerd's directory: the blobs of images, and their unpacked layers.
+/// The subdirectories of containerd's directory that hold the blobs of images, and their unpacked
+/// layers.
 pub const CONTENT: &str = "io.containerd.content.v1.content";
 pub const OVERLAYFS: &str = "io.containerd.snapshotter.v1.overlayfs";
 

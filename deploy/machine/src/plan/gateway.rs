@@ -2,7 +2,7 @@
 
 use crate::cluster::{Cluster, Part, binary};
 
-/// Of its binary, and of its processes' kind.
+/// The name of the gateway's binary, and of its kind of process.
 pub const NAME: &str = "gateway";
 
 pub fn is_installed(cluster: &Cluster) -> bool {

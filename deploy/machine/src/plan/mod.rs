@@ -69,7 +69,8 @@ pub fn named<'a>(processes: &'a [ProcessSpec], component: &str) -> Result<Vec<&'
     Ok(named)
 }
 
-/// Of the user's flags, a trial takes only what it needs to read Secrets. Others may name the files of the real cluster.
+/// Returns true if a trial restore takes this user flag. A trial takes only what it needs to read
+/// Secrets, since other flags may name the files of the real cluster.
 pub fn takes_flag(flag: &str) -> bool {
     flag.starts_with("--encryption-provider-config")
 }

@@ -34,7 +34,7 @@ pub struct ProcessSpec {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Inputs {
     pub environment: BTreeMap<String, String>,
-    /// Of the files that the user's flags name.
+    /// The digests of the files that the user's flags name.
     pub digests: Vec<String>,
 }
 

@@ -9,7 +9,7 @@ use crate::files;
 
 pub struct Process {
     pub name: String,
-    /// In their order; a flag without a value is "true".
+    /// The flags in command-line order. A flag without a value is "true".
     flags: Vec<(String, String)>,
     /// What `--config` and `--config-dir` name; a later file wins.
     files: Vec<(PathBuf, Value)>,

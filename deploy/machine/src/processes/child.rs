@@ -174,7 +174,8 @@ impl Child {
         let _ = tokio::time::timeout(DUMP_TIMEOUT, self.descriptor.readable()).await;
     }
 
-    /// By the pidfd, because the pid of an adopted process can be another's as soon as it has ended.
+    /// Sends a signal through the pidfd, because the PID of an adopted process can be reused as
+    /// soon as the process has ended.
     fn signal(&self, signal: Signal) {
         let (descriptor, no_info) = (self.descriptor.as_raw_fd(), std::ptr::null::<nix::libc::siginfo_t>());
         // SAFETY: the descriptor is open, and the call reads no memory.

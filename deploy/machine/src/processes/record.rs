@@ -36,7 +36,8 @@ pub struct Record {
     /// The [`origin`] of the binary when it was started.
     #[serde(default, rename = "program")]
     pub binary: Option<String>,
-    /// Of its [inputs](crate::plan::Inputs): when they change, it is replaced.
+    /// The revision of the process's [inputs](crate::plan::Inputs). When they change, the process
+    /// is replaced.
     #[serde(default)]
     pub revision: String,
 }
@@ -59,12 +60,12 @@ impl Record {
         self.binary == origin(binary)
     }
 
-    /// Of the last start, whatever has become of it.
+    /// Reads the record of the process's last start, whether or not the process still runs.
     pub fn read(layout: &Layout, process: &str) -> Option<Self> {
         serde_json::from_slice(&std::fs::read(layout.process_record(process)).ok()?).ok()
     }
 
-    /// Of all processes that have a record.
+    /// Returns the names of all processes that have a record.
     pub fn names(layout: &Layout) -> Vec<String> {
         let files = files::names(&layout.runtime().join("processes"));
         files.iter().filter_map(|file| file.strip_suffix(".json")).map(str::to_owned).collect()

@@ -22,9 +22,10 @@ const TIMEOUT: Duration = Duration::from_secs(15);
 /// As long as systemd waits for a unit. The start is slow on a machine that is busy with its own boot.
 const START_TIMEOUT: Duration = Duration::from_secs(90);
 pub const PAUSE: Duration = Duration::from_millis(10);
-/// Of the supervisor's own record and log.
+/// The name of the supervisor's own record and log.
 pub const NAME: &str = "supervisor";
-/// In the environment of an `up` that nobody typed and that must not fail by an edit of the configuration.
+/// The environment variable that makes `up` keep the stored settings. It is set for an `up` that no
+/// user typed, which must not fail because the configuration was edited.
 pub const STORED_SETTINGS: &str = "KEELSON_STORED_SETTINGS";
 /// systemd's `NOTIFY_SOCKET`, under a name that containerd and runc do not act on when they inherit it.
 pub const NOTIFY_SOCKET: &str = "KEELSON_NOTIFY_SOCKET";

@@ -30,11 +30,12 @@ const STAGGER: Duration = Duration::from_millis(50);
 const CONNECT: Duration = Duration::from_secs(3);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// By URL, the connections whose last request succeeded. The supervisor asks the store every few seconds, and a TLS handshake for
-/// each request would be a large part of what an idle store does.
+/// The connections whose last request succeeded, keyed by URL. The supervisor asks the store every
+/// few seconds, and a TLS handshake for each request would be a large part of what an idle store
+/// does.
 static IDLE: Mutex<BTreeMap<String, (Option<Credentials>, Channel)>> = Mutex::new(BTreeMap::new());
 
-/// In PEM.
+/// The TLS credentials of a store client, in PEM.
 #[derive(Clone, PartialEq)]
 struct Credentials {
     ca: Vec<u8>,
@@ -206,7 +207,8 @@ impl Access {
         ))
     }
 
-    /// Of all members; of the endpoints, where they were given or nobody tells of members.
+    /// Returns a report on each member. Reports on the endpoints instead if they were given
+    /// explicitly or the members cannot be listed.
     pub async fn reports(&self) -> Vec<Report> {
         let members = if self.is_given { None } else { self.members().await.ok() };
         let at = |url: &String| Member { client_ur_ls: vec![url.clone()], ..Member::default() };

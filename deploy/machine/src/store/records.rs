@@ -143,7 +143,7 @@ pub fn store_id(layout: &Layout, member: &str) -> Option<u64> {
     identity(&layout.store(member).join("member.json"), "cluster_id")
 }
 
-/// Of this machine's members that have ever started, also if their data is gone.
+/// Returns the IDs of this machine's members that have ever started, even if their data is gone.
 pub fn member_ids(layout: &Layout, cluster: &Cluster) -> Vec<u64> {
     let id = |name: &String| {
         let files =

@@ -91,6 +91,6 @@ pub async fn follow(layout: &Layout) -> Result<()> {
     let (authorities, _) = agreed(layout).await?;
     let wanted = Pair { certificate: authorities.bundle(), key: authorities.signer().key.clone() };
     let pairs = Pairs::lock(layout)?;
-    // Who changed them meanwhile may know a later step.
+    // A process that changed the files meanwhile may know a later step, so its change is kept.
     if wanted != before && pairs.read("ca")? == before { pairs.write("ca", &wanted) } else { Ok(()) }
 }

@@ -42,7 +42,7 @@ struct Request {
     witness: Option<Call>,
 }
 
-/// In PEM.
+/// The response of the certificate listener. Certificates are in PEM.
 #[derive(Default, Serialize, Deserialize)]
 pub struct Reply {
     pub authorities: String,

@@ -20,7 +20,7 @@ use crate::{incarnation, keys};
 
 /// Short, and by the monotonic clock, so that a step in the change of the CA or a jump of the wall clock is seen soon.
 const ROUND: Duration = Duration::from_secs(3);
-/// Of a server that is alone. It falls together with the supervisor's other polls.
+/// The poll interval of a server that is alone. It coincides with the supervisor's other polls.
 const LONE_ROUND: Duration = Duration::from_secs(2);
 /// After so many rounds all is said again: a Node may have been made anew, a log set aside.
 const ROUNDS: u32 = 100;

@@ -53,7 +53,8 @@ pub async fn send(layout: &Layout, cluster: &Cluster, report: &Report) -> Result
     Ok(())
 }
 
-/// By the names of the nodes, and on a server also of the witnesses.
+/// Returns the certificate report of each node, with the node's name. On a server, the witnesses
+/// are included.
 pub async fn all(layout: &Layout) -> Result<Vec<(String, Report)>> {
     let nodes = in_time("ask the cluster", TIMEOUT, api::nodes(&api::client(layout)?)).await?;
     let report = |node: Node| {

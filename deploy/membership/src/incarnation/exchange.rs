@@ -21,10 +21,10 @@ pub const TIMEOUT: Duration = Duration::from_millis(1500);
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Message {
-    /// Of a server's cluster.
+    /// The ID of the sender's cluster, if the sender is a server.
     pub cluster_id: Option<String>,
     pub statements: Vec<Signed>,
-    /// Those of the latest incarnation that the sender knows.
+    /// The servers of the latest incarnation that the sender knows.
     pub servers: Vec<Server>,
     /// The proof of a caller that wants the [`revocations`] in place of a message.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -146,7 +146,7 @@ async fn tell_once(layout: &Layout, cluster: &Cluster) -> Result<bool> {
     told.extend(Server::own(cluster));
     told.sort_unstable();
     Contacts::change(layout, |contacts| contacts.untold.retain(|machine| told.binary_search(machine).is_err()))?;
-    // In case that the disk was full when it came.
+    // Write the record again, in case the disk was full when the statement arrived.
     record::append(layout, Vec::new())?;
     if must_list_nodes && latest.incarnation == cluster.incarnation {
         let nodes = api::client(layout)?.all::<Node>();

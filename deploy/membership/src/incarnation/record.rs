@@ -19,7 +19,7 @@ use super::{Contacts, Signed};
 
 const NAME: &str = "incarnations.json";
 pub(super) const MAX_STATEMENTS: usize = 32;
-/// Of the servers that a peer names without a signature.
+/// The most servers that are accepted from a peer that names them without a signature.
 const MAX_HINTS: usize = 8;
 
 /// This process has accepted a statement.
@@ -99,7 +99,7 @@ pub fn forget(layout: &Layout) -> Result<()> {
     Contacts::remove(layout)
 }
 
-/// Of any cluster that was below this root.
+/// Returns the highest incarnation of any cluster that was below this root.
 pub fn highest_seen(layout: &Layout) -> u64 {
     files::text(&highest_file(layout)).ok().and_then(|text| text.parse().ok()).unwrap_or(0)
 }

@@ -27,7 +27,7 @@ pub struct Statement {
     pub cause: Cause,
     /// Unix seconds.
     pub began: i64,
-    /// Those that it began with.
+    /// The servers that the incarnation began with.
     pub servers: Vec<Server>,
 }
 
@@ -35,7 +35,7 @@ pub struct Statement {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Signed {
     text: String,
-    /// In hex.
+    /// The signature, in hex.
     signature: String,
 }
 

@@ -57,7 +57,7 @@ pub struct Request {
     pub address: IpAddr,
     /// Unix seconds: certificates are worth nothing on a machine whose clock is elsewhere.
     pub now: i64,
-    /// In PEM.
+    /// The certificate signing request, in PEM.
     pub signing_request: String,
     /// The machine listens at the ports of this slot while it asks, so that the cluster can try them.
     #[serde(default)]

@@ -37,7 +37,7 @@ pub enum Reply {
 pub struct Welcome {
     /// The server's version, which shows that it has checked the machine's. 0.7.0 sends none.
     pub release: Option<String>,
-    /// In PEM, as the CA's.
+    /// The machine's certificate, in PEM like the CA's.
     pub certificate: String,
     pub authority: String,
     /// The gRPC listener of the API server.
@@ -72,7 +72,7 @@ pub struct Welcome {
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ForServer {
     pub keys: shared::Keys,
-    /// Of the store, as it is now.
+    /// The current members of the store.
     pub members: Vec<Member>,
     #[serde(default)]
     pub tls_sans: Vec<String>,

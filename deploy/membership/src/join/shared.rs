@@ -17,7 +17,7 @@ use crate::keys::{self, KEYRING};
 /// Files of the cluster's `pki`: name and extension.
 const KEYS: [(&str, &str); 3] = [("ca", "key"), ("sa", "key"), ("sa", "pub")];
 
-/// By the names of their files.
+/// The contents of the key files, keyed by file name.
 pub type Keys = BTreeMap<String, String>;
 
 pub fn keys(layout: &Layout) -> Result<Keys> {

@@ -14,7 +14,7 @@ const RECORD: SealedKey = SealedKey { key: "/keelson/keyring", what: "the cluste
 pub struct Agreed<'a> {
     pub layout: &'a Layout,
     pub keyring: Keyring,
-    /// Of the record in the store. None: the server is alone.
+    /// The revision of the record in the store, or `None` if the server is alone.
     revision: Option<i64>,
 }
 

@@ -146,7 +146,7 @@ impl SigningKey {
 }
 
 impl Signing {
-    /// Of a cluster that has had only this private key so far.
+    /// Returns the signing keys of a cluster that has had only this private key so far.
     pub fn first(private: String) -> Result<Signing> {
         let public = rcgen::KeyPair::from_pem(&private).map_err(|error| Error::tried("use sa.key", error))?;
         let current = SigningKey { private: private.clone(), public: public.public_key_pem() };

@@ -12,7 +12,8 @@ use keelson_terminal::{Error, Result, say};
 use super::keyring::Keyring;
 use super::{Encryption, EncryptionKey, Signing};
 
-/// In the server's `pki` directory, and by this name in what a joining server is sent.
+/// The keyring's file name, both in the server's `pki` directory and in what a joining server is
+/// sent.
 pub const KEYRING: &str = "keyring.json";
 
 fn path(layout: &Layout) -> PathBuf {
@@ -53,7 +54,8 @@ pub fn install(layout: &Layout, keyring: &Keyring) -> Result<()> {
     let keyring = if is_later { keyring } else { &own };
     files::write(&layout.encryption_config(), keyring.encryption.configuration().as_bytes(), 0o600)?;
     if let Some(signing) = &keyring.signing {
-        // In this order: a server that publishes a key as its first signs with it already.
+        // The private key is written first, so that a server that publishes a key as its first
+        // already signs with it.
         files::write(&layout.pki_file("sa", "key"), signing.current.private.as_bytes(), 0o600)?;
         files::write(&layout.pki_file("sa", "pub"), signing.public_keys().as_bytes(), 0o600)?;
     }

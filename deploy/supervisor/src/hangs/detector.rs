@@ -34,7 +34,7 @@ pub enum Sign {
 /// What the kernel shows of a process between two samples.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Activity {
-    /// By a signal.
+    /// The process was stopped by a signal.
     Stopped,
     /// A thread has been in one wait for a disk or a file server.
     WaitingForDisk,

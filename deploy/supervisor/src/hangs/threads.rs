@@ -108,7 +108,7 @@ fn read(directory: &Path, name: &str) -> String {
     std::fs::read_to_string(directory.join(name)).unwrap_or_default().trim_end().to_owned()
 }
 
-/// Of the values of these keys, in lines of the form `key: value`.
+/// Returns the sum of the values of these keys, in lines of the form `key: value`.
 fn sum(text: &str, keys: &[&str]) -> u64 {
     let wanted = text.lines().filter_map(|line| line.split_once(':')).filter(|(key, _)| keys.contains(key));
     wanted.filter_map(|(_, value)| value.trim().parse::<u64>().ok()).sum()

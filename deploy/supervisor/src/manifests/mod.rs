@@ -39,7 +39,7 @@ struct State {
     /// URL paths of the objects that were applied, or were about to be.
     objects: BTreeSet<String>,
     errors: Vec<String>,
-    /// By URL path, the stamp that the object's file had when it was last applied.
+    /// The stamp that each object's file had when it was last applied, keyed by URL path.
     #[serde(default)]
     applied: BTreeMap<String, Option<String>>,
     /// URL paths of the objects whose last manifest was one of the shared settings.
@@ -61,7 +61,7 @@ impl State {
     }
 }
 
-/// Of the last attempt, for `keelson status`.
+/// Returns the errors of the last attempt, for `keelson status`.
 pub fn errors(layout: &Layout) -> Vec<String> {
     State::load(layout).map_or_else(|error| vec![error.to_string()], |state| state.errors)
 }

@@ -13,7 +13,7 @@ use sha2::{Digest, Sha256};
 
 const MAGIC: u64 = 0xED0C_DAED;
 const VERSION: u64 = 2;
-/// Of a page's header, of an element, and of the header of a bucket.
+/// The size in bytes of a page header, of an element, and of a bucket header.
 const HEADER: usize = 16;
 const META: usize = 64;
 const BRANCH: u64 = 0x01;

@@ -14,8 +14,8 @@ use super::bolt;
 
 pub(super) const METADATA: &str = "io.containerd.metadata.v1.bolt/meta.db";
 const NATIVE: &str = "io.containerd.snapshotter.v1.native";
-/// In containerd's directory: what its databases held when it was last stopped, by their paths. Twice, since a disk that damages a
-/// database may damage this too.
+/// The files in containerd's directory that record what each database held at the last stop, keyed
+/// by path. There are two copies, since a disk that damages a database may damage this record too.
 const AT_STOP: [&str; 2] = ["keelson-databases.json", "keelson-databases.json.copy"];
 
 pub enum Finding {
@@ -25,7 +25,8 @@ pub enum Finding {
     Damaged(String),
 }
 
-/// Of a containerd that has ended. With it, the next start notices also a changed value in a page that is well formed.
+/// Records the state of the databases after containerd has ended. The record lets the next start
+/// detect a changed value even in a well-formed page.
 pub fn note_stop(root: &Path) -> Result<()> {
     let Ok(Finding::Whole(states)) = check(root) else { return Ok(()) };
     let json = serde_json::to_vec(&states).expect("always JSON");

@@ -98,7 +98,9 @@ pub fn remove(socket: &Path, name: &str) -> io::Result<bool> {
     Ok(!names.is_empty())
 }
 
-/// Of all names of one image. A pull also names it by its digest, which would keep it after its last tag. A digest stands for all.
+/// Returns which of an image's names to remove along with `name`. A pull also names the image by
+/// its digest, which would keep the image after its last tag is gone. Removing a digest removes all
+/// names.
 fn names_to_remove<'a>(name: &str, all: &[&'a str]) -> Vec<&'a str> {
     let is_another_tag = |other: &&str| *other != name && !other.contains('@');
     let is_kept = !name.contains('@') && all.iter().any(is_another_tag);

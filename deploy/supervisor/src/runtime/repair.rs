@@ -47,7 +47,7 @@ pub fn erase_database(layout: &Layout, node: &str) -> Result<()> {
     aside::remove(&root)
 }
 
-/// Of a containerd that has ended.
+/// Records the state of containerd's databases. containerd must have ended.
 pub fn note_stop(layout: &Layout, node: &str) {
     if let Err(error) = databases::note_stop(&containerd::root(layout, node)) {
         tracing::warn!(%error, "the next start checks only the structure of containerd's databases");

@@ -23,7 +23,8 @@ type Identity = Option<(u64, u64)>;
 
 /// The supervisor's part; never returns.
 pub async fn keep(layout: &Layout) {
-    // By node: the databases at the last comparison that found containerd to have them open.
+    // The databases at the last comparison that found containerd to have them open, keyed by node
+    // name.
     let mut compared: HashMap<String, Vec<Identity>> = HashMap::new();
     let mut followed = Followed::default();
     loop {

@@ -106,7 +106,8 @@ pub fn fit(volume: &mut PersistentVolume, claim: &PersistentVolumeClaim, backup:
 pub fn unbound(earlier: &PersistentVolumeClaim, new_name: &str) -> PersistentVolumeClaim {
     let mut metadata = inherited(earlier.metadata.clone());
     let is_copy = metadata.name.replace(new_name.to_owned()).as_deref() != Some(new_name);
-    // By its labels and annotations, an operator or Helm would take a copy for its own.
+    // An operator or Helm would take a copy for its own if the copy kept the labels and
+    // annotations.
     metadata.labels.take_if(|_| is_copy);
     let of_binding = [
         BIND_COMPLETED,

@@ -13,7 +13,7 @@ use serde_json::Value;
 
 /// The API server takes no larger body.
 const MAX_INPUT_BYTES: u64 = 3 << 20;
-/// In a directory, kubectl reads the files with exactly these endings, hidden ones too.
+/// The file extensions that kubectl reads in a directory. Hidden files are read too.
 const ENDINGS: [&str; 3] = [".json", ".yaml", ".yml"];
 /// kubectl comes first, because its own version of kustomize is the one that would build the directory.
 const KUSTOMIZE: [(&str, &str); 2] = [("kubectl", "kustomize"), ("kustomize", "build")];

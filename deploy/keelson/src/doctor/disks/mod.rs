@@ -133,7 +133,7 @@ impl Disk {
         let name = holder.map(|mount| format!(" ({} at {})", mount.file_system, mount.point.display()));
         let of =
             |directory: &Path| format!("the disk of {}{}", directory.display(), name.as_deref().unwrap_or_default());
-        // Those who list the directory meanwhile take it for a draft.
+        // The draft prefix makes other readers of this directory skip the probe.
         let scratch = match tempfile::Builder::new().prefix(".keelson-draft-probe-").tempdir_in(&self.probed) {
             Ok(scratch) => scratch,
             Err(error) => {

@@ -123,7 +123,7 @@ fn carry(
     is_repeated: bool,
 ) -> Result<(), &'static str> {
     let Flag { name, value, .. } = flag;
-    // Of several issuers, the first is the one that signs.
+    // If there are several issuers, the first one signs the tokens.
     let is_issuer = name == "service-account-issuer";
     if is_issuer && settings.config.pointer("/apiserver/service-account-issuer").is_some() {
         return Err("Keelson has one issuer");

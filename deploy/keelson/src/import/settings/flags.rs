@@ -89,7 +89,7 @@ impl Flags {
     }
 }
 
-/// In the annotation, a flag and its value are two words.
+/// Parses the flags in k3s's annotation, where a flag and its value are two words.
 fn of_k3s(words: &[String]) -> Vec<Flag> {
     let (mut words, mut all) = (words.iter().peekable(), Vec::new());
     while let Some(word) = words.next() {

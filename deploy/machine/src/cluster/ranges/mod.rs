@@ -24,7 +24,8 @@ const fn six(a: u16, b: u16, length: u8) -> IpNet {
     IpNet::new_assert(IpAddr::V6(Ipv6Addr::new(0xfd00, a, b, 0, 0, 0, 0, 0)), length)
 }
 
-/// In the order in which they are tried. The later ones are for machines with a route to all of 10.0.0.0/8.
+/// The candidate pod ranges, in the order in which they are tried. The later ones are for machines
+/// with a route to all of 10.0.0.0/8.
 const FOR_PODS: [IpNet; 7] = [
     four(10, 244),
     four(10, 42),
@@ -57,7 +58,7 @@ const SERVICE_BITS: u8 = 5;
 pub struct Ranges {
     #[serde(with = "as_text")]
     pub pods: Cidrs,
-    /// Of the same families as `pods`, in the same order.
+    /// The Service ranges, with the same IP families as `pods`, in the same order.
     #[serde(with = "as_text")]
     pub services: Cidrs,
     /// The prefix length of each node's part of the pods' IPv4 range.
@@ -188,7 +189,7 @@ impl Options {
         ranges.validate(nodes, has_namespaces).map(|()| ranges)
     }
 
-    /// Those of the longer list. The other one may lack the second.
+    /// Returns the IP families of the longer CIDR list. The other list may lack the second family.
     fn families(&self) -> Result<Option<PerFamily<Family>>> {
         match [self.cluster_cidr, self.service_cidr].map(|list| list.map(Cidrs::families)) {
             [Some(pods), Some(services)] if pods.first != services.first => Err(Error::new(format!(
@@ -271,12 +272,12 @@ impl Ranges {
         if family == Family::V4 { Some(self.node_mask) } else { self.node_mask_ipv6 }.filter(|_| self.has(family))
     }
 
-    /// Of the Service `kubernetes`.
+    /// Returns the cluster IP of the `kubernetes` Service.
     pub fn api_address(&self) -> IpAddr {
         nth(self.services.first, 1)
     }
 
-    /// By custom the tenth.
+    /// Returns the cluster DNS address, by convention the tenth in the Service range.
     pub fn dns_address(&self) -> IpAddr {
         nth(self.services.first, 10)
     }

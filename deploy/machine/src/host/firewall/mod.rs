@@ -276,7 +276,7 @@ mod tests {
         }
     }
 
-    /// In a network of the test's own, where a datagram to anywhere would leave by one link.
+    /// Runs in its own network namespace, where a datagram to any address would leave by one link.
     #[test]
     fn a_machine_that_is_a_node_sends_nothing_of_services_away() {
         let test = || {

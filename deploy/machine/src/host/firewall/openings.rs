@@ -24,7 +24,7 @@ const WAIT: &str = "--wait=2";
 pub struct Closed {
     /// The chain, as its owner knows it.
     pub name: String,
-    /// Those that insert the rules.
+    /// The commands that insert the rules.
     commands: Vec<Vec<String>>,
 }
 
@@ -85,7 +85,8 @@ fn missing<'a>(accepts: &'a [Accept], chain: &Chain, table: &[Chain]) -> impl It
     accepts.iter().filter(move |it| is_closed && chain.hook == Some(it.hook) && !chain.has(&it.comment, rejection))
 }
 
-/// Those of others that may filter, with their families as `nft` writes them.
+/// Returns other software's tables that may filter packets, with their families as `nft` writes
+/// them.
 pub fn foreign_tables() -> Vec<(Table, &'static str)> {
     let may_filter =
         |name: &String| !name.starts_with("keelson") && !["nat", "raw", "kube-proxy"].contains(&name.as_str());
