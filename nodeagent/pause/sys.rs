@@ -35,7 +35,7 @@ mod number {
     pub const FTRUNCATE: usize = 77;
     pub const MKDIRAT: usize = 258;
     pub const NEWFSTATAT: usize = 262;
-    /// Of st_mode in struct stat.
+    /// The offset of `st_mode` in `struct stat`.
     pub const STAT_MODE_OFFSET: usize = 24;
 }
 

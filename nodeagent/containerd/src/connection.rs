@@ -140,7 +140,8 @@ impl Containerd {
         Ok(Lease { id, value })
     }
 
-    /// Those of an agent before this one, which nobody will release, and with them what was half pulled.
+    /// Deletes the leases of a previous agent, which nothing else will release, and with them any
+    /// half-pulled content.
     pub async fn drop_leases(&self) -> Result<(), Error> {
         let mut leases = self.leases();
         let listed = leases.list(ListRequest { filters: Vec::new() }).await;

@@ -1,4 +1,5 @@
-//! Who may use an image that is here already: whoever the registry would give it to (KEP-2535).
+//! Decides which pods may use an image that is already on the node: any pod that the registry would
+//! give it to (KEP-2535).
 //!
 //! An image that came without credentials, or that nobody pulled (it was imported), is for all pods. One that came with some is
 //! for those who have the same; all others have to ask the registry.

@@ -42,11 +42,13 @@ pub struct Images {
     pub peers: OnceLock<Arc<crate::blobs::Peers>>,
     pub(super) pulls: Semaphore,
     pub(super) pulls_by_registry: KeyedSemaphore,
-    /// Of those who want the same image, one downloads it.
+    /// Ensures that only one of the callers that want the same image downloads it.
     pub(super) turns: KeyedSemaphore,
-    /// By digest of what a reference names: the images that this agent has found whole.
+    /// The images that this agent has found intact, keyed by the digest that their reference
+    /// resolves to.
     verified: Mutex<HashMap<String, Verified>>,
-    /// By the same: content never changes, so neither does what a list says of it.
+    /// Image summaries for listings, keyed by digest like `verified`. Content never changes, so
+    /// neither does its summary.
     summaries: Mutex<HashMap<String, Summary>>,
 }
 
@@ -312,7 +314,7 @@ impl Images {
         Ok(images.into_values().collect())
     }
 
-    /// By any of its names; all names of the same content go.
+    /// Removes an image, given any of its names. All names of the same content are removed.
     #[keelson_process::boxed]
     pub async fn remove(&self, text: &str) -> Result<(), Error> {
         let Some(named) = self.record(&reference::name(&reference::parse(text)?)).await? else { return Ok(()) };

@@ -29,9 +29,10 @@ pub fn directory(mounts: &[Mount]) -> Option<PathBuf> {
 /// They guard against a disk and a careless copy, not against an adversary.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Checksums {
-    /// Of the names, types, modes, owners and contents. Earlier releases know only this one.
+    /// The checksum of the names, types, modes, owners and contents. Earlier releases know only
+    /// this checksum.
     pub files: String,
-    /// Of what `tar` or `rsync -a` drop: extended attributes and hard links.
+    /// The checksum of what `tar` or `rsync -a` drop: extended attributes and hard links.
     pub attributes: String,
 }
 

@@ -39,7 +39,7 @@ const MAX_VERIFIED: usize = 8192;
 pub struct Layers {
     containerd: Containerd,
     snapshotter: String,
-    /// By chain ID.
+    /// Serializes the work on each layer, keyed by chain ID.
     turns: KeyedSemaphore,
     /// The snapshots that this agent has unpacked or compared.
     verified: Mutex<HashSet<String>>,
@@ -323,7 +323,8 @@ fn checksums_of_committed(directory: &Path) -> Result<Checksums, Failure<io::Err
     })
 }
 
-/// Of another snapshotter it is not known where the files are.
+/// Syncs a directory tree to disk. Without a directory everything is synced, because it is not
+/// known where another snapshotter keeps its files.
 async fn sync(directory: Option<PathBuf>) -> Result<(), Error> {
     blocking(move || {
         let Some(directory) = directory else {

@@ -7,7 +7,8 @@ use std::sync::Arc;
 use hickory_proto::rr::Name;
 use keelson_corefile::Upstreams;
 
-/// In lower case, and whole with or without a dot at its end. None for what no packet can hold.
+/// Parses a domain name in lower case, as fully qualified with or without a trailing dot. Returns
+/// `None` for a name that no DNS packet can hold.
 pub fn parse(text: &str) -> Option<Name> {
     let mut name = Name::from_ascii(text).ok()?.to_lowercase();
     name.set_fqdn(true);

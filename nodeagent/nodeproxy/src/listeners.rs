@@ -13,7 +13,7 @@ use keelson_objects::keys::GATEWAY_PORTS;
 
 const TCP: u8 = libc::IPPROTO_TCP as u8;
 const UDP: u8 = libc::IPPROTO_UDP as u8;
-/// Of the tunnel between nodes, which is made only when a node needs it.
+/// The UDP port of the tunnel between nodes, which is created only when a node needs it.
 const VXLAN_PORT: u16 = 4790;
 /// A TCP port stays its process's for this long after it was seen, so that nobody takes it during a restart.
 const REMEMBERED: Duration = Duration::from_secs(60);
@@ -62,7 +62,7 @@ impl Listeners {
     }
 }
 
-/// Those of this process's network namespace. Blocks.
+/// Returns the listening sockets in this process's network namespace. This call blocks.
 pub fn read() -> io::Result<Vec<Listener>> {
     const LISTENING: &str = "0A";
     const UNCONNECTED: &str = "07";

@@ -19,7 +19,7 @@ use crate::services::{self, tallies};
 
 /// A connection that has no response for so long is not just on its way.
 const RESPONSE_TIME: Duration = Duration::from_millis(400);
-/// Of conntrack's entries that are kept, and of the connections that are made of them.
+/// The most conntrack entries that are kept, and the most connections that are derived from them.
 const MAX_TRACKED: usize = 4096;
 
 /// Runs until the process ends.

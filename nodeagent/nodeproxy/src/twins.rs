@@ -42,7 +42,7 @@ pub fn written(address: IpAddr) -> IpAddr {
     }
 }
 
-/// In the calling thread's network namespace, new addresses are usable at once.
+/// Makes new IPv6 addresses usable at once in the calling thread's network namespace.
 pub fn skip_duplicate_address_detection() {
     std::fs::write("/proc/sys/net/ipv6/conf/default/accept_dad", "0").expect("a kernel with IPv6");
 }

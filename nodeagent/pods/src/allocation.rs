@@ -10,7 +10,8 @@ use k8s_openapi::api::core::v1::{Container, Pod, ResourceRequirements};
 use nodeagent_host::resources::{quantity_milli, quantity_value};
 use nodeagent_resources::spec;
 
-/// By the containers' names; what the pod has as a whole under a name that no container can have.
+/// The allocated resources, keyed by container name. Pod-level resources are under a name that no
+/// container can have.
 pub type Allocation = BTreeMap<String, ResourceRequirements>;
 
 const WHOLE: &str = "";

@@ -38,7 +38,7 @@ pub struct Context {
     pub cpus: Arc<nodeagent_resources::cpus::Manager>,
     /// The bytes of swap that pods share. It is zero under `NoSwap`.
     pub swap_for_pods: i64,
-    /// Of pods that device plugins rejected, after they were admitted.
+    /// The back-offs for pods that device plugins rejected after admission.
     pub(crate) late_rejections: Arc<Mutex<Rejections>>,
     pub lease_gate: Arc<LeaseGate>,
     pub provision: Arc<Provision>,

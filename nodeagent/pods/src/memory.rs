@@ -109,9 +109,9 @@ pub struct PreviousInstance {
 
 /// The reason of a verdict on a pod that the node cannot bear any longer.
 pub const EVICTED: &str = "Evicted";
-/// Of one on a pod that ran when the machine began to shut down, and on one that came after.
+/// The status reason for a pod that was running when the machine began to shut down.
 pub const TERMINATED: &str = "Terminated";
-/// Of a pod that had to make room for a critical one.
+/// The status reason for a pod that had to make room for a critical pod.
 pub const PREEMPTING: &str = "Preempting";
 pub const NODE_SHUTDOWN: &str = "NodeShutdown";
 

@@ -22,9 +22,9 @@ pub struct References {
     certificate_requests: Watches<PodCertificateRequest>,
 }
 
-/// By the names of their objects.
+/// Informers, keyed by the name of the object that each one watches.
 pub(crate) type Informers<K> = BTreeMap<String, Arc<Informer<K>>>;
-/// By namespace and field selector.
+/// The shared watches, keyed by namespace and field selector.
 type Watches<K> = Arc<Mutex<HashMap<(String, String), Weak<Informer<K>>>>>;
 
 impl References {

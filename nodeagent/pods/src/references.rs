@@ -107,7 +107,8 @@ impl PodReferences {
         self.claims.get(name)?.get(&self.namespace, name)
     }
 
-    /// Of the Secrets that the pod names, as they are now. Those for registries are left out: they would hide the names of images.
+    /// Returns a redaction of the current values of the Secrets that the pod names. Registry
+    /// Secrets are left out: they would hide the names of images.
     pub(crate) fn redaction(&self) -> Redaction {
         let is_for_registry =
             |secret: &Arc<Secret>| secret.type_.as_deref().is_some_and(|it| it.starts_with("kubernetes.io/docker"));

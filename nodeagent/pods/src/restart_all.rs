@@ -10,7 +10,8 @@ use super::memory::Memory;
 use super::observation::{Exit, Observation};
 use crate::retry::backoff::Backoff;
 
-/// Of a container that waits for the new beginning, and of its last end.
+/// The reason reported for a container that waits for the restart of all containers, and for its
+/// last termination.
 pub(super) const REASON: &str = "RestartingAllContainers";
 pub(super) const MESSAGE: &str = "The container is removed because RestartAllContainers in place";
 

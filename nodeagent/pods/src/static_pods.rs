@@ -54,7 +54,7 @@ impl Files {
         tokio::time::sleep_until(self.next_poll).await;
     }
 
-    /// Of two files that name the same pod, the first counts.
+    /// Reads the static pod manifests. If two files name the same pod, the first file wins.
     pub fn read(&mut self) -> Vec<Arc<Pod>> {
         let Some(path) = &self.path else { return Vec::new() };
         // There may be no such directory yet.

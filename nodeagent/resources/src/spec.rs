@@ -50,7 +50,7 @@ pub fn find_container<'a>(pod: &'a Pod, name: &str) -> Option<(&'a Container, Ro
     all_containers(pod).find(|(container, _)| container.name == name)
 }
 
-/// Those that somebody added to the running pod.
+/// Returns the ephemeral containers, which were added to the running pod.
 pub fn ephemeral_containers(pod: &Pod) -> &[EphemeralContainer] {
     spec(pod).ephemeral_containers.as_deref().unwrap_or_default()
 }

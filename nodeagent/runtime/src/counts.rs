@@ -58,8 +58,9 @@ impl Counts {
         self.sums.get(&count).copied()
     }
 
-    /// By the disks' paths, such as `/dev/sda`.
-    /// The kernel lists no disk of which it has counted nothing: then the result is a zero for the disk `usual`.
+    /// Returns a counter's value for each disk, with the disk's path, such as `/dev/sda`. The
+    /// kernel omits a disk for which it has counted nothing; if no disk is listed, the result is a
+    /// zero for the disk `usual`.
     pub fn by_disk(&self, count: Count, usual: &str) -> Vec<(String, u64)> {
         let listed = self.of_disks.iter().filter(|(of, ..)| *of == count);
         let listed: Vec<_> = listed.map(|(_, disk, value)| (disk_path(disk), *value)).collect();
@@ -93,14 +94,14 @@ impl Counts {
     }
 }
 
-/// Of the disk `MAJOR:MINOR`.
+/// Returns the device path of the disk `MAJOR:MINOR`.
 pub fn disk_path(disk: &str) -> String {
     let facts = std::fs::read_to_string(format!("/sys/dev/block/{disk}/uevent")).unwrap_or_default();
     let name = facts.lines().find_map(|line| line.strip_prefix("DEVNAME="));
     name.map_or_else(|| disk.to_owned(), |name| format!("/dev/{name}"))
 }
 
-/// Of all disks, where each has a line.
+/// Returns the sum of a counter over all disks, in a file that has a line for each disk.
 fn sum(text: &str, word: &str) -> u64 {
     let words = || text.split([' ', '\n', '=']);
     let pairs = std::iter::once("").chain(words()).zip(words());

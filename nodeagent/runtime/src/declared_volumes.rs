@@ -11,7 +11,7 @@ use nodeagent_host::untrusted::{self, Handle, Mounts};
 
 use super::{Error, Mount, mounting, volatile};
 
-/// Of one image. Each is a copy and a mount.
+/// The most volumes that one image may declare. Each costs a copy and a mount.
 const MAX_VOLUMES: usize = 256;
 
 /// Makes a directory below `home` for each of `declared` that the pod mounts nothing at. `root` is the container's root file

@@ -96,7 +96,7 @@ impl Runtime {
     }
 
     fn on_exit(&self, event: TaskExit) {
-        // Of an exec: its own waiter hears of it.
+        // The exit of an exec process is handled by its own waiter.
         if !event.id.is_empty() && event.id != event.container_id {
             return;
         }
@@ -128,9 +128,10 @@ impl Runtime {
         }
     }
 
-    /// In this order: evidence that goes with the task is read; the end is written down; the task is let go, which
-    /// ends the logger, so that the log is whole; and only then everybody is told. An agent that dies in between
-    /// finds either the stopped task or what was written.
+    /// Handles the end of a task, in this order: reads the evidence that disappears with the task;
+    /// records the exit; deletes the task, which ends the logger, so that the log is complete; and
+    /// only then announces the exit. An agent that dies in between finds either the stopped task or
+    /// the record.
     pub(super) async fn task_ended(&self, id: &str, exit_code: i32, finished_at: SystemTime) {
         let Some(row) = self.inner.table.begin_end(id) else { return };
         let started_at = match row.container.state {
@@ -177,7 +178,7 @@ impl Runtime {
         exit
     }
 
-    /// Of a container whose task is gone, or never was.
+    /// Records and announces the exit of a container whose task is gone or never existed.
     pub(super) async fn settle(&self, id: &str, exit: Exit) {
         if let Some(row) = self.inner.table.begin_end(id) {
             self.kill_remains(&row).await;

@@ -28,7 +28,7 @@ use super::{Error, ExecResult, ExecSpec, Output, Runtime, Session, TerminalSize,
 
 const PROCESS_TYPE: &str = "types.containerd.io/opencontainers/runtime-spec/1/Process";
 const READ_SIZE: usize = 16 << 10;
-/// Of chunks on their way to a slow reader: then the command waits.
+/// How many output chunks are buffered for a slow reader before the command has to wait.
 const BACKLOG: usize = 16;
 /// What a command run to completion may say, a stream.
 const RESULT_LIMIT: usize = 16 << 10;

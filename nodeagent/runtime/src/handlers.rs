@@ -40,7 +40,7 @@ pub struct Handler {
     pub binary: Option<String>,
     /// The configuration file of another shim.
     config: Option<String>,
-    /// Of the pod's annotations, the runtime gets those with these names. A name may end in `*`.
+    /// The names of the pod annotations that are passed to the runtime. A name may end in `*`.
     pod_annotations: Vec<String>,
     pub runsc_flags: Vec<String>,
 }
@@ -146,7 +146,7 @@ impl Handler {
         self.is_runc() || self.binary_name() == Some("crun")
     }
 
-    /// Those of a pod's annotations that the runtime gets.
+    /// Returns the pod annotations that are passed to the runtime.
     pub fn passed(&self, annotations: &BTreeMap<String, String>) -> BTreeMap<String, String> {
         let matches = |name: &str, pattern: &String| {
             pattern.strip_suffix('*').map_or(name == pattern, |beginning| name.starts_with(beginning))

@@ -118,7 +118,7 @@ struct Inner {
     /// A pod's first address, its podIP, is of the family of the node's first.
     prefers_ipv6: bool,
     listeners: Mutex<Listeners>,
-    /// By container: commands that are being started in it.
+    /// Limits the exec commands that are being started, keyed by container.
     exec_starts: KeyedSemaphore,
     pauses: pauses::Pauses,
 }
@@ -312,7 +312,8 @@ impl Runtime {
         logs.parent().unwrap_or(logs).to_owned()
     }
 
-    /// Of a container ([`Container::id`]) or of a pod's cgroup (`cgroup_parent`).
+    /// Returns the resource usage of a container ([`Container::id`]) or of a pod's cgroup
+    /// (`cgroup_parent`).
     pub fn usage(&self, cgroup: &str) -> Option<Usage> {
         let of_container = self.inner.table.row(cgroup).map(|row| row.record.cgroup);
         self.inner.cgroups.usage(of_container.as_deref().unwrap_or(cgroup))

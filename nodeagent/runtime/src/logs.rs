@@ -164,7 +164,7 @@ fn arguments(options: &Options, id: &str, record: &ContainerRecord) -> Vec<(&'st
         ("bytes", options.log_max_bytes.to_string()),
         ("files", options.log_max_files.to_string()),
         ("unstarted", unstarted_mark(options, id).display().to_string()),
-        // Who attaches to it is to see the prompt that has no end of line yet.
+        // A client that attaches must see a prompt that has no newline yet.
         ("partial", if record.tty || record.stdin { "1" } else { "0" }.to_string()),
     ]
 }

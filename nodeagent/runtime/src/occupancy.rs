@@ -66,7 +66,7 @@ impl Runtime {
             for pid in pids {
                 processes::signal(pid, SIGKILL);
             }
-            // In version 1 a frozen process does not die. Version 2 has no such file.
+            // In cgroup v1 a frozen process does not die, so thaw it. cgroup v2 has no such file.
             if let Some(freezer) = self.inner.cgroups.directory(group, "freezer") {
                 let _ = keelson_files::overwrite(freezer.join("freezer.state"), "THAWED");
             }

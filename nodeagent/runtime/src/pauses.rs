@@ -12,9 +12,9 @@ const CATCHING_UP: Duration = Duration::from_secs(1);
 const REMEMBERED: Duration = Duration::from_secs(3600);
 
 pub struct Pauses {
-    /// By sandbox: one backup at a time may interrupt it.
+    /// Lets only one backup at a time interrupt a pod, keyed by sandbox.
     pub turns: KeyedSemaphore,
-    /// By `namespace/name`.
+    /// When each pod's pause ends, keyed by `namespace/name`.
     ends: Mutex<HashMap<String, Instant>>,
 }
 

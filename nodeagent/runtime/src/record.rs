@@ -158,7 +158,7 @@ impl Record {
     }
 }
 
-/// Of records from before there was a choice.
+/// Returns the default for records that were written before the runtime could be chosen.
 fn runc() -> String {
     RUNC.to_owned()
 }

@@ -10,7 +10,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// Who a pod is; also written into the labels of its containers, so that a restarted agent finds them again.
+/// Identifies a pod. It is also written into the labels of the pod's containers, so that a
+/// restarted agent finds them again.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct PodIdentity {
     pub namespace: String,
@@ -120,7 +121,7 @@ pub struct Mount {
 pub struct Device {
     pub source: PathBuf,
     pub destination: PathBuf,
-    /// Of `r`, `w`, `m`.
+    /// The access permissions: any of `r`, `w` and `m`.
     pub permissions: String,
 }
 

@@ -10,7 +10,7 @@ use super::{Container, ContainerFilter, ContainerState, Error, Resources, Runtim
 const RESOURCES_TYPE: &str = "types.containerd.io/opencontainers/runtime-spec/1/LinuxResources";
 
 impl Runtime {
-    /// Of a pod as a whole, by its cgroup. Amounts below zero lift a limit.
+    /// Sets the limits of a whole pod on its cgroup. A negative amount lifts a limit.
     pub fn limit_pod(&self, cgroup_parent: &str, resources: &Resources) -> Result<(), Error> {
         nodeagent_host::metrics::of_cgroup("update", || self.inner.cgroups.ensure(cgroup_parent, resources))
     }

@@ -15,7 +15,7 @@ use nodeagent_containerd::{failed, missing_is_fine};
 use super::{Container, ContainerFilter, Error, Runtime};
 
 const OWNER: &str = "keelson.dev/rootfs";
-/// Of all that we make.
+/// The labels of every snapshot that the agent creates.
 pub(super) const LABELS: [&str; 2] = [OWNER, "containerd.io/gc.root"];
 
 impl Runtime {
@@ -56,7 +56,7 @@ impl Runtime {
         Ok(containers)
     }
 
-    /// Those of ours that none of `containers` uses.
+    /// Returns the agent's snapshots that none of `containers` uses.
     pub(super) async fn orphaned_snapshots(&self, containers: &HashSet<String>) -> Result<Vec<String>, Error> {
         let request = ListSnapshotsRequest {
             snapshotter: self.inner.options.snapshotter.clone(),

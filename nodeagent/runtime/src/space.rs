@@ -28,7 +28,8 @@ impl Sum for Space {
 }
 
 impl Space {
-    /// Of everything below a directory that lies on its disk. What goes away meanwhile counts nothing.
+    /// Returns the space used by everything below a directory on the same file system. Files that
+    /// disappear meanwhile are not counted.
     pub fn below(directory: &Path) -> io::Result<Space> {
         let mut space = Space::default();
         let Some(top) = if_found(Handle::open_unfollowed(directory))? else { return Ok(space) };

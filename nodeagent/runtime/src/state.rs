@@ -22,7 +22,7 @@ pub struct Sandbox {
     pub ips: Vec<IpAddr>,
     /// Where the network namespace is bound; `None` for hostNetwork.
     pub netns: Option<PathBuf>,
-    /// Of the pause container; 0 when none runs.
+    /// The PID of the pause container; 0 when none runs.
     pub pid: u32,
     pub cgroup_parent: String,
     pub annotations: BTreeMap<String, String>,
@@ -32,7 +32,7 @@ pub struct Sandbox {
     pub host_network: bool,
     pub host_pid: bool,
     pub host_ipc: bool,
-    /// Who its root is on the node, if it has a user namespace.
+    /// The host UID of the sandbox's root user, if the sandbox has a user namespace.
     pub(crate) first_user: Option<u32>,
     pub share_process_namespace: bool,
     pub hostname: String,
@@ -82,7 +82,7 @@ pub struct Container {
     pub spec_hash: String,
     pub created_at: SystemTime,
     pub state: ContainerState,
-    /// Of the container's first process; 0 when not running.
+    /// The PID of the container's first process; 0 when not running.
     pub pid: u32,
     pub tty: bool,
     pub stdin: bool,

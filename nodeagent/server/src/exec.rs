@@ -92,7 +92,8 @@ async fn relay(session: &mut Session, closing: oneshot::Receiver<()>, sink: &Sin
     let _ = sink.send(code.map(|code| ExecOutput { output: Some(exec_output::Output::ExitCode(code)) })).await;
 }
 
-/// In the caller's order: what is typed after a resize meets the new size.
+/// Forwards input and resizes in the caller's order, so that what is typed after a resize meets the
+/// new size.
 async fn feed(
     mut inputs: Streaming<ExecInput>,
     stdin: &mut Option<Stdin>,

@@ -7,7 +7,7 @@ use futures::{Stream, StreamExt as _};
 use parking_lot::Mutex;
 use tonic::Status;
 
-/// Of one kind in one namespace.
+/// The most open streams of one kind in one namespace.
 const PER_NAMESPACE: usize = 256;
 /// When the node has so many, the rest is kept for namespaces that have fewer than [`FEW`].
 const BUSY: usize = 1536;

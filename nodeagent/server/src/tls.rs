@@ -33,7 +33,7 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Who called, if it has shown a certificate.
+    /// Returns the caller's identity, if it has presented a certificate.
     pub fn peer(&self) -> Option<&Identity> {
         self.peer.as_ref()
     }

@@ -23,7 +23,7 @@ const MIN_WINDOW: Duration = Duration::from_secs(5);
 struct Sample {
     at: Instant,
     node: u64,
-    /// By container id.
+    /// The CPU time of each container, keyed by container ID.
     containers: HashMap<String, u64>,
 }
 
@@ -117,7 +117,7 @@ fn nanoseconds(time: Duration) -> u64 {
     u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// By the measure by which the node becomes short of it.
+/// Returns the node's memory usage, by the same measure that determines memory pressure.
 pub fn memory() -> io::Result<u64> {
     Ok(meminfo("MemTotal")?.saturating_sub(meminfo("MemAvailable")?))
 }

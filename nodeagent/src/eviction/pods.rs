@@ -24,7 +24,7 @@ pub struct Pods {
 }
 
 impl Pods {
-    /// Those that have neither ended nor been deleted.
+    /// Returns the pods that have neither ended nor been deleted.
     pub fn active(&self) -> Vec<Arc<Pod>> {
         self.directory.all().into_iter().filter(|pod| !spec::has_ended(pod) && !spec::is_deleted(pod)).collect()
     }

@@ -1,4 +1,4 @@
-//! Who has to go first: pure.
+//! Ranks pods for eviction, without I/O.
 
 use std::cmp::Reverse;
 use std::sync::Arc;

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 pub struct Orders {
     pub settings: Settings,
     pub voters: Voters,
-    /// By UID.
+    /// The guarded pods, keyed by UID.
     pub pods: BTreeMap<String, GuardedPod>,
 }
 
@@ -43,7 +43,7 @@ pub struct Report {
     pub lease: Lease,
     pub watchdog: Watchdog,
     pub guarded: BTreeMap<String, LeaseId>,
-    /// By the URL of the voter, or whatever else fails.
+    /// The errors, keyed by the voter's URL or by the name of whatever else fails.
     pub errors: BTreeMap<String, String>,
 }
 

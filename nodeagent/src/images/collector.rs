@@ -155,7 +155,7 @@ fn remember(known: &mut HashMap<String, Record>, images: &[Image], containers: &
     }
 }
 
-/// In the order in which they go.
+/// Returns the images that may be removed, in the order of their removal.
 fn removable<'a>(
     images: &'a [Image],
     known: &HashMap<String, Record>,

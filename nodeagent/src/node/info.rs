@@ -27,7 +27,7 @@ pub(crate) fn swap_capacity() -> Option<i64> {
     i64::try_from(nodeagent_host::machine::readings::meminfo("SwapTotal").ok()?).ok().filter(|bytes| *bytes > 0)
 }
 
-/// In Go's words.
+/// Returns the CPU architecture under its Go name.
 pub fn architecture() -> &'static str {
     match std::env::consts::ARCH {
         "x86_64" => "amd64",

@@ -36,7 +36,7 @@ pub struct Description {
     pub capacity: Resources,
     pub allocatable: Resources,
     pub info: NodeSystemInfo,
-    /// Of the streaming listener.
+    /// The port of the streaming listener.
     pub port: u16,
 }
 

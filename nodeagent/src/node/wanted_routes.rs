@@ -9,9 +9,10 @@ use super::routes::{Way, Ways};
 
 #[derive(Default)]
 pub(super) struct WantedRoutes {
-    /// Of the nodes to which there is a way.
+    /// The pod subnets of each node to which there is a route.
     subnets: HashMap<Arc<str>, Vec<IpNet>>,
-    /// Of two nodes that claim one subnet, the one with the later name gets its traffic.
+    /// The nodes that claim each subnet. If two nodes claim one subnet, the node with the later
+    /// name gets its traffic.
     claims: BTreeMap<IpNet, Vec<(Arc<str>, Way)>>,
     /// How many of the routes lead through the tunnel.
     tunnels: usize,

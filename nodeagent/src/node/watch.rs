@@ -20,7 +20,7 @@ use super::routes::{self, Kernel, Notices, Origin, Uplink, Ways};
 use super::wanted_routes::WantedRoutes;
 
 const RETRY: Duration = Duration::from_secs(5);
-/// Who changes one link or route changes more.
+/// How long to wait after a change to a link or route, since more changes usually follow.
 const SETTLE: Duration = Duration::from_millis(100);
 
 /// Runs until the process stops. `pods` has the cluster's range of each family. `changed` is notified when the node's network has
@@ -99,7 +99,7 @@ struct Follower {
     pods: Vec<IpNet>,
     /// The interfaces that have the node's addresses, in their order; none while the first address is missing.
     uplinks: Vec<Uplink>,
-    /// Of the node's object.
+    /// The UID of the Node object.
     uid: Option<String>,
     origin: Origin,
     first_subnet: Option<IpNet>,

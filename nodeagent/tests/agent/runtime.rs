@@ -261,7 +261,7 @@ async fn commands_run_inside() {
     assert_eq!(session.wait().await.expect("exit"), 0);
     drop(session);
 
-    // Who wants one output gets that one.
+    // A caller that asks for only one output stream gets only that stream.
     let one_output = ExecSpec { command: command("echo out; echo err >&2"), stderr: false, ..spec(false) };
     let mut session = runtime.exec(one_output).await.expect("exec");
     assert_eq!(drain(&mut session).await, ("out\n".to_owned(), String::new()));

@@ -38,7 +38,7 @@ pub struct Guard<'a> {
     pub pods: &'a [IpNet],
 }
 
-/// Who may send, and which ranges are closed beside that of the pods.
+/// The sources that may send, and the ranges that are closed in addition to the pod range.
 #[derive(Clone, Default, PartialEq, Eq)]
 struct Content {
     addresses: BTreeSet<IpAddr>,

@@ -35,7 +35,7 @@ pub struct Backend {
 
 struct Endpoints {
     transport: Transport,
-    /// In the order of their addresses.
+    /// The endpoints, sorted by address.
     list: Vec<Arc<Endpoint>>,
 }
 

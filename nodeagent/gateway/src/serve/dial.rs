@@ -20,7 +20,7 @@ use super::socket::tune;
 
 /// The node proxy applies NetworkPolicies to packets with this mark, although they are the node's own.
 const MARK: u32 = 0x1000;
-/// Of a request, and of a response.
+/// The size limit for the headers of a request or a response.
 pub const MAX_HEADER_BYTES: u32 = 64 << 10;
 
 /// A connection with or without TLS. HTTP is compiled once for both.

@@ -20,7 +20,7 @@ use super::received::{Polled, Received};
 
 /// A response's body.
 pub enum Content {
-    /// Of the gateway's own. Empty once it is sent.
+    /// A body that the gateway generated itself. It is empty once it has been sent.
     Text(Bytes),
     Streamed(Streamed),
     Compressed(Box<Compressed>),

@@ -30,8 +30,9 @@ struct Request {
     endpoint: Option<SocketAddr>,
 }
 
-/// By namespace. Beside its kind, a request that found no rule is told apart by its host, and one that its backend did not find by the
-/// first segment of its path.
+/// Recent error responses, grouped by namespace. Besides its kind, a request that matched no rule
+/// is told apart by its host, and a request that its backend did not find by the first segment of
+/// its path.
 pub struct Errors(Recent<String, (Kind, String), Request>);
 
 impl Default for Errors {
@@ -53,7 +54,8 @@ impl Errors {
         self.0.note(origin.as_ref().map_or("", |origin| &*origin.key.namespace), &(kind, scope), request);
     }
 
-    /// Those of a namespace, or of all, and those that found no rule.
+    /// Returns the errors of one namespace, or of all if `wanted` is empty, and the errors of
+    /// requests that matched no rule.
     pub fn of(&self, wanted: &str, has_succeeded: impl Fn(&Arc<Origin>) -> bool) -> Vec<Response> {
         let entries = self.0.entries(|namespace| wanted.is_empty() || namespace.is_empty() || namespace == wanted);
         let responses = entries.into_iter().map(|(namespace, (kind, _), entry)| {

@@ -45,7 +45,8 @@ pub fn authority(request: &Parts, peer: &Peer) -> Option<HeaderValue> {
     }
 }
 
-/// In lower case, without the port and a last dot. None if it is not a name or an address.
+/// Returns the host of an authority in lower case, without the port and a trailing dot. Returns
+/// `None` if the host is not a name or an address.
 pub fn host(authority: &HeaderValue) -> Option<Cow<'_, str>> {
     let text = authority.to_str().ok().filter(|text| text.len() <= MAX_AUTHORITY_LENGTH)?;
     let host = match text.rsplit_once(':') {
@@ -62,7 +63,8 @@ pub fn host(authority: &HeaderValue) -> Option<Cow<'_, str>> {
     })
 }
 
-/// Who asks: the peer, or whom it speaks for if it is a trusted proxy.
+/// The client of a request: the peer, or the client that the peer forwards for if it is a trusted
+/// proxy.
 #[derive(Clone, Copy)]
 pub struct Client {
     pub address: IpAddr,

@@ -14,7 +14,8 @@ use tokio::time::Instant;
 use super::failure::Failure;
 use super::slots::host_of;
 
-/// Of one namespace, so that a flood of addresses at one tenant makes no other forget its clients.
+/// The most clients tracked per namespace, so that a flood of addresses at one tenant does not
+/// evict another tenant's clients.
 const MAX_CLIENTS: usize = 65_536;
 /// ingress-nginx responds so, and not with 429.
 const TOO_FAST: Failure =
@@ -24,7 +25,7 @@ const TOO_MANY: Failure = Failure::new(StatusCode::SERVICE_UNAVAILABLE, "this cl
 
 type Key = (Arc<Origin>, IpAddr);
 
-/// By namespace.
+/// The rate-limiting state of clients, keyed by namespace.
 #[derive(Default)]
 pub struct Limiter(Mutex<HashMap<Arc<str>, Clients>>);
 

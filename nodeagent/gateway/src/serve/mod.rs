@@ -100,7 +100,7 @@ pub struct Server {
     shutdown: Shutdown,
 }
 
-/// By the names of the tenants' own Secrets.
+/// The loaded contents of Secrets, keyed by the names of the tenants' own Secrets.
 #[derive(Default)]
 pub struct Secrets {
     pub certificates: HashMap<ObjectKey, Arc<CertifiedKey>>,

@@ -47,7 +47,7 @@ pub struct Exchange {
     pub protocol: Protocol,
     pub retries: usize,
     pub status: Option<StatusCode>,
-    /// Of the response's body.
+    /// The size of the response body.
     pub bytes: u64,
     pub error: Option<&'static str>,
     pub reason: Reason,
@@ -217,7 +217,7 @@ impl Observer {
         self.dropped.get_or_create(&[("kind", kind)]).inc();
     }
 
-    /// Of a namespace, or with the empty one of all.
+    /// Returns the recent errors of a namespace, or of all namespaces if `namespace` is empty.
     pub fn errors(&self, namespace: &str) -> Vec<Response> {
         self.errors.of(namespace, |origin| self.requests.get(&Labels(Some(origin.clone()), Some("2xx"))).is_some())
     }

@@ -31,7 +31,7 @@ const IDLE: Duration = Duration::from_secs(25);
 pub struct Transport {
     pub protocol: Protocol,
     pub way: Way,
-    /// Of a BackendTLSPolicy.
+    /// The certificate validation that a BackendTLSPolicy requires.
     pub validation: Option<Arc<Validation>>,
 }
 

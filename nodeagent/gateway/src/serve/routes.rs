@@ -26,7 +26,7 @@ pub struct Routes {
     pub sign_on: HashMap<SignOnKey, Arc<Backend>>,
     /// The headers that no client may send to a Service.
     pub vouched: HashMap<ObjectKey, Vouched>,
-    /// Of each namespace that has mirrors.
+    /// The mirroring allowance of each namespace that has mirrors.
     pub allowances: HashMap<Arc<str>, Allowance>,
 }
 
@@ -40,7 +40,7 @@ pub struct BackendKey {
 pub enum Purpose {
     /// The requests of HTTPRoutes and GRPCRoutes, for which BackendTLSPolicies hold.
     Route,
-    /// Those of Ingresses, and connections that are passed on.
+    /// The requests of Ingresses, and connections that are passed through.
     Tcp,
     Udp,
 }

@@ -14,7 +14,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use super::lingering::Lingering;
 use super::received::Polled;
 
-/// Of one namespace, for its mirrored requests and the parts of their bodies that wait.
+/// How many bytes one namespace may use for its mirrored requests and the buffered parts of their
+/// bodies.
 const ALLOWANCE_BYTES: usize = 16 << 20;
 /// What a part of a body takes beside its data.
 const FRAME_BYTES: usize = 128;

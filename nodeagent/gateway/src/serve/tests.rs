@@ -278,7 +278,7 @@ async fn a_cookie_keeps_a_client_with_its_endpoint_while_that_is_there() {
 async fn basic_authentication_knows_the_hashes_of_htpasswd() {
     let gateway = Gateway::new(&[("auth-type", "basic"), ("auth-secret", "users")], &[echo().await]);
     assert_eq!(status(&gateway.ask("GET /", "").await), "503");
-    // By `htpasswd` with -m, -B and -s.
+    // These hashes were made by `htpasswd` with -m, -B and -s.
     let file = "ann:$apr1$8vPRt9dh$swLHVVHOV5iaHo2YFciZ10\n\
         bob:$2y$05$qDqJOfIssKAyaU4IFlkqTOTr.hps8wt7ij065eePME0ub7icVybOu\ncy:{SHA}5en6G6MezRroT3XKqkdPOmY/BfQ=\n";
     let users = [(ObjectKey::new("shop", "users"), Arc::new(Users::new(file.as_bytes())))].into();

@@ -123,7 +123,8 @@ fn is_valid_for(certificate: &CertifiedKey, name: &str) -> bool {
     both.is_some_and(|(parsed, name)| rustls::client::verify_server_name(&parsed, &name).is_ok())
 }
 
-/// Of several, the first that is valid for the name. It comes with the namespace of its Secret.
+/// Returns the certificate for a name, with the namespace of its Secret. Among several candidates,
+/// the first that is valid for the name wins.
 fn certificate(frontend: &Frontend, secrets: &Secrets, name: &str) -> Option<(Option<Arc<str>>, Arc<CertifiedKey>)> {
     let loaded = frontend.certificates(name).filter_map(|secret| secrets.certificates.get_key_value(secret));
     let candidates: Vec<_> = loaded.take(CANDIDATES).collect();

@@ -37,7 +37,7 @@ static SYSTEM: LazyLock<Bundle> = LazyLock::new(|| Bundle::new(rustls_native_cer
 #[error("{0}")]
 pub struct Untrusted(pub &'static str);
 
-/// Those that the policy names and that have been published.
+/// Returns the CAs that the policy names and that have been published.
 pub fn authorities(validation: &Validation, all: &HashMap<ObjectKey, Arc<Authority>>) -> Vec<Arc<Authority>> {
     validation.authorities.iter().filter_map(|source| all.get(&source.published())).cloned().collect()
 }

@@ -56,7 +56,7 @@ pub struct Backends {
     /// None while no backend is named by host.
     outbound: Option<Outbound>,
     told: Told,
-    /// Those in force, which get the events about such backends.
+    /// The Ingresses in force, which get the events about backends that are named by host.
     ingresses: Vec<Arc<Ingress>>,
     tls_policies: Policies,
 }

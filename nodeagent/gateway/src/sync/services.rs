@@ -29,11 +29,12 @@ pub struct Service {
     pub ports: Vec<ServicePort>,
     /// The addresses beside its cluster IPs at which it wants its ports.
     pub external: Vec<IpAddr>,
-    /// Those of `external` that are in its status, and so not of its author's choice.
+    /// The addresses in `external` that come from the Service's status, and so were not chosen by
+    /// its author.
     pub assigned: Vec<IpAddr>,
     pub cluster_ips: Vec<IpAddr>,
     pub selector: BTreeMap<String, String>,
-    /// In lower case.
+    /// The Service's `externalName`, in lower case.
     pub external_name: Option<Box<str>>,
     /// It asks for a protection that cannot be given.
     pub is_closed: bool,

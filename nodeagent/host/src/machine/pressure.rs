@@ -94,7 +94,8 @@ impl Readings {
         Ok(Readings { disk, inodes: Level { free, whole }, ..Readings::default() })
     }
 
-    /// In the order in which something is done about them: memory first, whose want kills soonest.
+    /// Returns the shortages in the order in which they are handled. Memory comes first, because
+    /// running out of it kills soonest.
     pub fn shortages(&self, thresholds: &Thresholds) -> Vec<Shortage> {
         let all = [
             (Resource::Memory, self.memory, thresholds.memory_available),

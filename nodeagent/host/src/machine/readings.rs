@@ -13,7 +13,7 @@ use crate::untrusted::blocking_within;
 pub struct Machine {
     pub cpus: usize,
     pub memory_bytes: u64,
-    /// Of the file system that pods write to.
+    /// The size of the file system that pods write to.
     pub disk_bytes: u64,
 }
 

@@ -22,7 +22,8 @@ use super::kubelet_directory::{self, is_same};
 use crate::untrusted::if_found;
 
 const OF_THE_KUBELET: [&str; 6] = ["pods", "plugins", "plugins_registry", "device-plugins", "pod-resources", "seccomp"];
-/// In `/var/lib/kubelet`: a link to the agent's directory, which tells whose it is.
+/// The name of a symlink in `/var/lib/kubelet` that points to the agent's directory, and so
+/// identifies the owner.
 const OWNER: &str = ".keelson";
 
 pub struct StandardPaths {

@@ -27,7 +27,7 @@ pub struct Thresholds {
     pub memory_available: Option<Amount>,
     pub disk_available: Option<Amount>,
     pub inodes_free: Option<Amount>,
-    /// Of containerd's disk, and of a disk that holds only the logs.
+    /// The threshold for containerd's disk, and for a disk that holds only the logs.
     pub image_disk_available: Option<Amount>,
     pub image_inodes_free: Option<Amount>,
     pub pid_available: Option<Amount>,

@@ -7,7 +7,7 @@ use ipnet::IpNet;
 use keelson_formats::quantity::Quantity;
 use serde_json::{Map, Value, json};
 
-/// In bits a second, as the kubelet has them.
+/// The valid bandwidth limits in bits per second, the same as the kubelet's.
 const RATES: std::ops::RangeInclusive<i64> = 1_000..=1_000_000_000_000_000;
 
 pub struct Capabilities<'a> {
@@ -22,7 +22,7 @@ pub struct Capabilities<'a> {
 }
 
 impl Capabilities<'_> {
-    /// By their names, as containerd gives them.
+    /// Returns the CNI capability arguments, keyed by name, as containerd passes them.
     pub fn values(&self) -> Map<String, Value> {
         let [servers, searches, options] = self.dns;
         let mut values = Map::new();

@@ -45,7 +45,7 @@ pub struct Pod<'a> {
     pub namespace: &'a str,
     pub name: &'a str,
     pub uid: &'a str,
-    /// In the form of the `portMappings` capability.
+    /// The pod's port mappings, in the format of the `portMappings` capability.
     pub port_mappings: Value,
 }
 
@@ -217,7 +217,8 @@ impl Network {
     }
 }
 
-/// Those of the pod's own interface: a plugin such as Multus reports its further interfaces too.
+/// Returns the addresses of the pod's own interface from a CNI result. A plugin such as Multus
+/// reports additional interfaces too.
 fn addresses(result: &Value) -> Result<Vec<IpAddr>, Error> {
     let interface = |ip: &Value| result["interfaces"].get(usize::try_from(ip["interface"].as_u64()?).ok()?);
     let mut ips: Vec<&Value> = result["ips"].as_array().into_iter().flatten().collect();
@@ -243,5 +244,5 @@ fn addresses(result: &Value) -> Result<Vec<IpAddr>, Error> {
 #[cfg(test)]
 mod tests;
 
-/// Of interfaces that carry more than any Ethernet does, such as loopback.
+/// The MTU cap for interfaces that carry more than any Ethernet does, such as loopback.
 pub const MAX_MTU: u32 = 9000;

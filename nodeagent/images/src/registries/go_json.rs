@@ -43,7 +43,7 @@ impl<'a> Field<'a> {
     pub fn fields<const N: usize>(&self, names: [&str; N]) -> serde_json::Result<[Field<'a>; N]> {
         let mut fields = names.map(|_| Field::default());
         self.for_each_entry(|name, value| {
-            // By way of upper case, since Go also takes the long s for an s.
+            // Convert to upper case first, since Go also takes the long s for an s.
             let name = name.to_uppercase().to_lowercase();
             if let Some(position) = names.iter().position(|wanted| *wanted == name) {
                 fields[position].0.extend(Field::of(value).0);

@@ -34,7 +34,8 @@ struct Provider {
     default_cache_duration: String,
     args: Option<Vec<String>>,
     env: Option<Vec<Variable>>,
-    /// By what they are good for: a repository, a registry, or (empty) everything.
+    /// The provider's cached responses, keyed by their scope: a repository, a registry, or (empty)
+    /// everything.
     #[serde(skip)]
     responses: Mutex<HashMap<String, Reply>>,
 }

@@ -3,7 +3,7 @@
 use nodeagent_containerd::error::chain;
 use reqwest::Response;
 
-/// Of an error's body, what is shown.
+/// How many characters of an error response's body are shown.
 const SHOWN: usize = 512;
 
 #[derive(Clone, Debug, thiserror::Error)]

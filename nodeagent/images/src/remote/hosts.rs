@@ -88,7 +88,7 @@ pub fn find(registry: &str, registries: &Registries) -> (Vec<Host>, Vec<String>)
     (hosts, problems)
 }
 
-/// Those that may speak of the host, the first first.
+/// Returns the directories that may configure the host, in order of precedence.
 fn directories(registries: &Registries, host: &str) -> impl Iterator<Item = PathBuf> {
     let escaped = host.rsplit_once(':').map(|(name, port)| format!("{name}_{port}_"));
     let names: Vec<String> = escaped.into_iter().chain([host.to_owned(), "_default".to_owned()]).collect();

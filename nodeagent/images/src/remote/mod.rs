@@ -27,14 +27,15 @@ use super::documents::Descriptor;
 use crate::Registries;
 use crate::registries::RegistryAuth;
 
-/// Of an index or a manifest, as in containerd.
+/// The size limit for an index or a manifest, the same as containerd's.
 const MANIFEST_LIMIT: usize = 4 << 20;
 /// Credentials that are tried at one host.
 const MAX_CREDENTIALS: usize = 32;
 
 /// One repository, for one pull.
 pub struct Remote {
-    /// In the order in which they are asked, each with the error that has put it out of this pull.
+    /// The sessions in the order in which they are tried, each with the error that has excluded it
+    /// from this pull.
     sessions: Vec<(Arc<Session>, Mutex<Option<RegistryError>>)>,
     /// What is wrong with the configuration.
     problems: Vec<String>,

@@ -91,7 +91,7 @@ impl Session {
     fn url(&self, path: &str) -> Result<Url, RegistryError> {
         let text = format!("{}/{}/{path}", self.host.url(), self.repository);
         let mut url = Url::parse(&text).map_err(|error| RegistryError::Other(format!("{text}: {error}")))?;
-        // By this a mirror of several registries knows which one is meant.
+        // The `ns` parameter tells a mirror of several registries which registry is meant.
         let is_docker_hub =
             (self.registry.as_str(), self.host.address.as_str()) == ("docker.io", "registry-1.docker.io");
         if self.host.address != self.registry && !is_docker_hub {

@@ -14,7 +14,7 @@ use super::request::Request;
 const OF_ONE: usize = 128;
 const OF_ALL: usize = 4096;
 
-/// By client and name, as it is on the wire.
+/// Recent failed queries, keyed by client and by the name in wire format.
 pub struct Failures(Recent<IpAddr, Vec<u8>, ResponseCode>);
 
 impl Default for Failures {

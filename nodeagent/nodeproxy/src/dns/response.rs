@@ -21,7 +21,7 @@ pub struct Response {
     pub code: ResponseCode,
     pub is_authoritative: bool,
     pub is_authentic: bool,
-    /// Who gave it had more to say.
+    /// True if the server that sent the response truncated it.
     pub is_truncated: bool,
     /// Answers, authorities and additional records, with those for which no packet has room.
     pub counts: [usize; 3],
@@ -94,7 +94,7 @@ impl Response {
         Ok(())
     }
 
-    /// Of a packet with the first `records`.
+    /// Returns the header for a packet that holds only the first `records` records.
     fn header(&self, request: &Request, records: usize) -> Header {
         let mut left = records;
         let [answers, authorities, additionals] = self.counts.map(|all| {

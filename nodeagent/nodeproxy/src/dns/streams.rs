@@ -36,7 +36,7 @@ async fn accept(server: &Arc<Server>, listener: &TcpListener, shutdown: &Shutdow
         };
         match accepted {
             Ok((stream, client)) => {
-                // Who has too many loses the new one.
+                // A client that has too many connections loses the new one.
                 let Some(share) = shares.take(client.ip()) else { continue };
                 let server = server.clone();
                 keelson_process::spawn(async move {

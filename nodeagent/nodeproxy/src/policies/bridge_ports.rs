@@ -31,7 +31,8 @@ pub struct BridgePorts {
     fingerprint: Option<Fingerprint>,
 }
 
-/// Those of this network namespace. None where the kernel has no IPv6, for there is nothing to close then.
+/// Returns the bridge ports in this network namespace. The result is empty if the kernel has no
+/// IPv6, since there is nothing to close then.
 pub async fn read() -> Result<Ports, rtnetlink::Error> {
     if !std::path::Path::new("/proc/sys/net/ipv6").exists() {
         return Ok(Ports::new());

@@ -96,7 +96,8 @@ impl Cluster {
         range.take_while(move |(key, _)| *key.namespace == *namespace).map(|(_, pod)| pod)
     }
 
-    /// Who has which address on this node. One may be another pod's already while the pod that had it goes away.
+    /// Returns the pod that has each address on this node. An address may already belong to a new
+    /// pod while its previous pod is terminating.
     pub fn tenants(&self, version: IpVersion) -> BTreeMap<IpAddr, &Arc<Pod>> {
         let mut tenants: BTreeMap<IpAddr, &Arc<Pod>> = BTreeMap::new();
         for pod in self.local.iter().filter_map(|key| self.pods.get(key)) {

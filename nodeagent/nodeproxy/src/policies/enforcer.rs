@@ -115,7 +115,7 @@ impl Enforcer {
         let mut is_clear = self.write(Default::default());
         self.close_ports().await;
         for request in self.waiting.drain(..) {
-            // Who no longer waits needs no response.
+            // A requester that no longer waits needs no response.
             let _ = request.response.send(());
         }
         self.gate.pass_all()?;

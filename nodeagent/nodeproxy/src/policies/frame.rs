@@ -31,7 +31,7 @@ const FRAGMENT_OFFSET: u32 = u32::from_ne_bytes([0x1f, 0xff, 0, 0]);
 /// Types of ICMPv6 below it are errors.
 const ECHO_REQUEST_6: u8 = 128;
 const ECHO_REPLY_6: u8 = 129;
-/// Of a fragment header that follows the fixed header.
+/// The offset and flags of an IPv6 fragment header that follows the fixed header.
 const FRAGMENT_6: Field = Field::Payload { base: Base::Network, offset: 42, length: 2 };
 const FRAGMENT_OFFSET_6: u32 = u32::from_ne_bytes([0xff, 0xf8, 0, 0]);
 

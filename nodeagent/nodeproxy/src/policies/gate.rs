@@ -81,7 +81,7 @@ impl Gate {
         remove(&self.path)?;
         self.shut();
         while let Ok(request) = self.requests.try_recv() {
-            // Who no longer waits needs no response.
+            // A requester that no longer waits needs no response.
             let _ = request.response.send(());
         }
         Ok(())

@@ -28,11 +28,11 @@ struct Followed {
     set: Set,
 }
 
-/// Those of one IP family.
+/// The shared sets of one IP family.
 pub struct SharedSets {
     pub version: IpVersion,
     followed: HashMap<Source, Followed>,
-    /// Of the newest set's name. No name comes again.
+    /// The number in the newest set's name. Names are never reused.
     number: u64,
 }
 
@@ -111,7 +111,7 @@ impl Source {
     fn takes_namespace(&self, name: &str, labels: Option<&LabelList>) -> bool {
         match self {
             Source::Peer(Peer::Pods { namespaces: Namespaces::One(own), .. }) => **own == *name,
-            // Of a namespace that is not known yet nothing can be said.
+            // A namespace that is not known yet matches no selector.
             Source::Peer(Peer::Pods { namespaces: Namespaces::Selected(selector), .. }) => {
                 labels.is_some_and(|labels| selector.matches(labels))
             }

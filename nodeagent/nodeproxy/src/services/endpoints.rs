@@ -19,7 +19,7 @@ pub struct Locality {
     pub zone: String,
 }
 
-/// Of an endpoint, what matters here.
+/// The parts of an endpoint's state that matter to the proxy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct State {
     pub ready: bool,
@@ -111,7 +111,8 @@ pub fn collect<'a>(
     endpoints
 }
 
-/// Who may write EndpointSlices must not lead clients to what only the node itself may reach.
+/// Returns true if the address may be an endpoint. A user who can write EndpointSlices must not be
+/// able to lead clients to what only the node itself may reach.
 pub fn may_serve(address: &IpAddr) -> bool {
     let link_local = match address {
         IpAddr::V4(address) => address.is_link_local() || address.is_broadcast(),

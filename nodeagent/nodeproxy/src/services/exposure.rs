@@ -117,7 +117,8 @@ impl Exposure {
 
     /// Records an event for each rejection that is new.
     pub fn report(&mut self, key: &ObjectKey, service: &Service, rejections: BTreeSet<String>) {
-        /// Of one Service, which may have thousands of addresses and ports.
+        /// The most rejections reported for one Service, which may have thousands of addresses and
+        /// ports.
         const REPORTED: usize = 10;
         let rejections: BTreeSet<String> = rejections.into_iter().take(REPORTED).collect();
         let told = self.exposed.entry(key.clone()).or_default();

@@ -19,7 +19,7 @@ pub enum Protocol {
 impl Protocol {
     pub const ALL: [Protocol; 3] = [Protocol::Tcp, Protocol::Udp, Protocol::Sctp];
 
-    /// By the name that Services and EndpointSlices have for it; TCP where they have none.
+    /// Parses the protocol name that Services and EndpointSlices use. The default is TCP.
     pub fn parse(name: Option<&str>) -> Option<Protocol> {
         match name {
             None | Some("" | "TCP") => Some(Protocol::Tcp),
@@ -95,13 +95,14 @@ pub struct Route {
     pub outside: Option<Target>,
     /// How long a client stays with its endpoint after its last connection.
     pub affinity: Option<Seconds>,
-    /// Who may connect; everybody if this is `None`.
+    /// The source ranges that may connect. `None` allows every source.
     pub sources: Option<Vec<IpNet>>,
     /// The address belongs to the cluster alone: what the Service has no port for is refused there.
     pub cluster_ip: bool,
     /// Endpoints on this node. They may be clients of their own Service.
     pub local: Vec<IpAddr>,
-    /// Of UDP, who still responds, new clients or not. What clients sent elsewhere is sent anew.
+    /// For UDP, the endpoints that still respond, whether or not they get new clients. Flows to any
+    /// other endpoint are routed anew.
     pub serving: Vec<SocketAddr>,
 }
 

@@ -21,7 +21,7 @@ use crate::listeners::Listeners;
 /// What the API tells of the cluster's own addresses.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Reserved {
-    /// Of cluster IPs and of pods.
+    /// The ranges of cluster IPs and of pods.
     pub ranges: BTreeSet<IpNet>,
     /// Their addresses are the Services' even while this node holds them.
     pub pools: Pools,

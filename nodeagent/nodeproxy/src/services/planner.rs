@@ -42,7 +42,7 @@ pub struct Plan {
     pub is_in_cloud: bool,
 }
 
-/// By which load balancers learn whether to send anything to this node.
+/// The health check by which load balancers learn whether to send traffic to this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HealthCheck {
     pub port: u16,

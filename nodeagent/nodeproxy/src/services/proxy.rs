@@ -98,7 +98,7 @@ struct Proxy {
     context: Context,
     nodes: Informer<Node>,
     ranges: Informer<ServiceCIDR>,
-    /// Those of this node.
+    /// The pods on this node.
     pods: Informer<Pod>,
     /// `None` while a thread has them.
     tables: Option<Tables>,
@@ -345,7 +345,7 @@ impl Proxy {
             let had: BTreeSet<Frontend> = self.claims.owned(&key).copied().collect();
             let wanted = service.as_ref().map(|it| Wanted::of(it, plan, &self.pools, self.exposure.own_addresses()));
             changed.extend(self.claims.set(&key, wanted.unwrap_or_default()));
-            // Who had what this one has gained is to be told.
+            // Services that have lost a frontend to this one must be told.
             for gained in self.claims.owned(&key).filter(|frontend| !had.contains(frontend)) {
                 self.waiting.extend(self.claims.losers(gained).cloned());
             }

@@ -15,7 +15,7 @@ use nix::ifaddrs::{InterfaceAddress, getifaddrs};
 
 use super::table::NAME;
 
-/// Of a packet: to this machine, and to another.
+/// The packet types for a packet to this machine, and to another machine.
 const TO_US: u8 = 0;
 const TO_OTHERS: u8 = 3;
 

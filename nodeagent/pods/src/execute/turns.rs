@@ -1,7 +1,7 @@
 //! Work on a pod's files that is begun again while it is under way.
 //!
-//! Who gives an operation up cannot take back what a blocking thread is writing. Without turns, that thread and the next
-//! operation's write at once, and the older content may be what stays.
+//! Cancelling an operation does not stop a blocking thread that is writing. Without turns, that
+//! thread and the next operation's thread write at once, and the older content may be what stays.
 
 use std::sync::Arc;
 

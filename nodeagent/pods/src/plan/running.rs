@@ -87,7 +87,8 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Of the instances that ended, the last one and the one before are kept, for their logs.
+    /// Removes a container's old instances that have ended. The last instance and the one before it
+    /// are kept, for their logs.
     fn remove_superseded(&mut self) {
         let seen = self.seen;
         for (container, _) in spec::all_containers(self.pod) {

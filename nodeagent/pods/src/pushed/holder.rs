@@ -19,7 +19,8 @@ use super::catalog::Names;
 const SWEEP_PERIOD: Duration = Duration::from_secs(60);
 /// The blobs of a push are in no catalog yet. It counts as given up when it has sent nothing for this long.
 const PUSH_TIMEOUT: Duration = Duration::from_secs(120);
-/// By then the API server has stopped waiting, so it does not start a copy on another node beside the running one.
+/// The longest time that a request may wait in the queue. By then the API server has stopped
+/// waiting, so it does not start a copy on another node beside the running one.
 const MAX_QUEUE_TIME: Duration = Duration::from_secs(60);
 
 pub struct Holder {

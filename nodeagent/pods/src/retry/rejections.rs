@@ -9,7 +9,7 @@ use super::backoff::{Backoff, Policy};
 
 const POLICY: Policy = Policy { initial: SignedDuration::from_secs(1), maximum: SignedDuration::from_secs(300) };
 
-/// By the uid of the pods' controller.
+/// The back-off after rejected pods, keyed by the UID of the pods' controller.
 #[derive(Default)]
 pub struct Rejections(HashMap<String, Backoff>);
 

@@ -15,7 +15,7 @@ const OWNED: [&str; 4] = ["PodReadyToStartContainers", "Initialized", "Ready", "
 const RESTARTING: &str = "AllContainersRestarting";
 const SCHEDULED: &str = "PodScheduled";
 const DISRUPTION: &str = "DisruptionTarget";
-/// Those of a resize are there only while it lasts.
+/// The pod conditions of a resize, which are present only while it lasts.
 pub const RESIZE: [&str; 2] = ["PodResizePending", "PodResizeInProgress"];
 
 /// A condition before its times are filled in.

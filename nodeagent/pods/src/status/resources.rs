@@ -30,7 +30,8 @@ pub fn given(inputs: &Inputs<'_>, allocated: Option<&BTreeMap<String, Quantity>>
     given
 }
 
-/// In the form that the API server would give it, or the status would never be the one that is stored.
+/// Formats an amount as the API server would. Otherwise the computed status would never equal the
+/// stored one.
 fn written(name: &str, amount: i64) -> Quantity {
     let quantity = match name {
         "cpu" => quantity::Quantity::millis(amount),

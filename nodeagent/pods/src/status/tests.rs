@@ -243,7 +243,8 @@ fn containers_whose_turn_never_came_are_not_reported_as_lost() {
     let failed = status(&pod, &seen(&gone, &[exited("i", 0, 1, 99)]), &memory);
     let first = "terminated(Error 1) ready=false started=false restarts=0";
     assert_eq!((containers(&failed), phase(&failed)), (vec![first.to_owned(), waits.into(), waits.into()], "Failed"));
-    // Of those that never began the first is, so that a reader sees that the pod did not end well.
+    // The first container that never started is reported as lost, so that a reader sees that the
+    // pod did not end well.
     let lost = status(&pod, &seen(&gone, &[]), &memory);
     let unknown = "terminated(ContainerStatusUnknown 137) ready=false started=false restarts=0";
     assert_eq!((containers(&lost), phase(&lost)), (vec![unknown.to_owned(), waits.into(), waits.into()], "Failed"));

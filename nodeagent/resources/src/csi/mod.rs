@@ -50,7 +50,7 @@ pub struct Csi {
     tokens: Tokens,
     root: PathBuf,
     node: String,
-    /// By name.
+    /// The CSI drivers, keyed by name.
     drivers: watch::Sender<BTreeMap<String, Arc<Driver>>>,
     uses: Mutex<BTreeMap<Key, Use>>,
     /// Volumes that an earlier agent left without a readable record.

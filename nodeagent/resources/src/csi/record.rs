@@ -45,7 +45,8 @@ pub struct Record {
     /// The name of the VolumeAttachment; empty if the volume needs none.
     #[serde(rename = "attachmentID")]
     pub attachment: String,
-    /// Of a raw block volume: another PersistentVolume with the same handle, under whose name the disk is staged.
+    /// For a raw block volume, another PersistentVolume with the same handle, under whose name the
+    /// disk is staged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub staged_as: Option<String>,
 }

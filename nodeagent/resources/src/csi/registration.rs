@@ -26,7 +26,7 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 struct Known {
     /// The newest last, so that it counts where a driver has two, as during its update.
     plugins: BTreeMap<Socket, Arc<Driver>>,
-    /// Those of device plugins and DRA drivers, which register elsewhere.
+    /// The sockets of device plugins and DRA drivers, which register elsewhere.
     others: BTreeSet<Socket>,
     /// The uid of the Node for which the API has all of them.
     announced: Option<String>,

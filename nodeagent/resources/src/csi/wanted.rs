@@ -21,7 +21,7 @@ pub struct Wanted {
     pub(super) access_modes: Vec<String>,
     mount_options: Vec<String>,
     pub(super) claim: Option<Arc<PersistentVolumeClaim>>,
-    /// Of the PersistentVolume.
+    /// The capacity of the PersistentVolume.
     pub(super) bytes: i64,
     /// Empty for a driver that has no CSIDriver.
     pub(super) rules: CSIDriverSpec,

@@ -162,7 +162,8 @@ fn failed(prefix: &str, error: &CallError) -> AllocationError {
 /// The devices that the next container of a pod can get.
 struct Pool {
     free: BTreeSet<String>,
-    /// Of init containers that end before it starts. They go first, since the scheduler counts them only once.
+    /// The devices of init containers that end before this container starts. They are used first,
+    /// since the scheduler counts them only once.
     reusable: BTreeSet<String>,
 }
 

@@ -14,7 +14,7 @@ use super::Devices;
 use super::record::{Claim, PreparedDevice};
 use crate::spec;
 
-/// Of NodePrepareResources and of NodeUnprepareResources.
+/// The request of NodePrepareResources and of NodeUnprepareResources.
 #[derive(Message)]
 struct Request {
     #[prost(message, repeated, tag = "1")]
@@ -33,7 +33,7 @@ struct ClaimId {
 
 #[derive(Message)]
 struct PrepareResponse {
-    /// By uid.
+    /// The result for each ResourceClaim, keyed by UID.
     #[prost(btree_map = "string, message", tag = "1")]
     claims: BTreeMap<String, Prepared>,
 }

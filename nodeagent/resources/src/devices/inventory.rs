@@ -22,7 +22,7 @@ pub struct Inventory {
 #[derive(Debug)]
 struct Resource {
     state: State,
-    /// By ID, as the plugin listed them last.
+    /// The devices as the plugin last listed them, keyed by ID.
     devices: BTreeMap<String, Device>,
     /// How many of them were healthy, which may be known from before the agent's start.
     healthy: i64,

@@ -52,9 +52,10 @@ pub struct Devices {
     drivers: watch::Sender<Vec<drivers::Driver>>,
     /// Tells the registrations of a plugin apart.
     registrations: AtomicU64,
-    /// By the pod's uid. Only pods that have devices are here.
+    /// The device records, keyed by pod UID. Only pods that have devices are here.
     records: Mutex<BTreeMap<String, Record>>,
-    /// By the name of a resource or the uid of a claim: one pod at a time allocates, prepares or unprepares it.
+    /// Locks keyed by resource name or ResourceClaim UID, so that only one pod at a time allocates,
+    /// prepares or unprepares each.
     locks: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>,
     capacity_changed: Notify,
     /// Pods whose status has to show another health of their devices.

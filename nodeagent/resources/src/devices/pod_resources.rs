@@ -26,7 +26,7 @@ struct GetRequest {
     namespace: String,
 }
 
-/// Of List, and with one pod of Get.
+/// The response of List, and of Get, where it holds one pod.
 #[derive(Message)]
 struct PodsResponse {
     #[prost(message, repeated, tag = "1")]

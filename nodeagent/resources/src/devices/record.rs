@@ -85,7 +85,7 @@ impl Record {
         self.assignments.iter().filter(move |assignment| assignment.container == container)
     }
 
-    /// By the pod's uid.
+    /// Loads the records of all pods, keyed by pod UID.
     pub fn load_all(root: &Path) -> BTreeMap<String, Record> {
         let pods = std::fs::read_dir(root.join("pods")).into_iter().flatten().flatten();
         let load =

@@ -1,7 +1,7 @@
 //! Volumes behind claims: what a PersistentVolume is on this node.
 //!
-//! In the pod's directory stands a link to the content, or a mount of it. A link cannot be mistaken for the content when the
-//! directory is removed.
+//! The pod's directory holds a symlink to the content, or a mount of it. A symlink cannot be
+//! mistaken for the content when the directory is removed.
 
 use std::path::{Path, PathBuf};
 

@@ -1,6 +1,7 @@
 //! Mount points inside the volumes that the agent writes: ConfigMaps, Secrets, projected volumes and the downward API.
 //!
-//! Those are mounted read-only, so the runtime cannot create the mount point of another volume in them. As upstream, the agent does.
+//! These volumes are mounted read-only, so the runtime cannot create the mount point of another
+//! volume in them. The agent creates it, as upstream does.
 
 use std::collections::{HashMap, HashSet};
 use std::fs::Permissions;

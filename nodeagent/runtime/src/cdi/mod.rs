@@ -19,7 +19,8 @@ use serde_json::Value;
 
 /// A device in a later one takes precedence.
 pub const DIRECTORIES: [&str; 2] = ["/etc/cdi", "/var/run/cdi"];
-/// Of annotations whose values list CDI devices. Device plugins used them before their API had a field for that.
+/// The prefix of annotations whose values list CDI devices. Device plugins used them before their
+/// API had a field for that.
 pub const ANNOTATION_PREFIX: &str = "cdi.k8s.io/";
 
 /// One spec file.

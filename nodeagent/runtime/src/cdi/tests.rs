@@ -2,7 +2,7 @@ use serde_json::json;
 
 use super::*;
 
-/// In the form that `nvidia-ctk cdi generate` writes.
+/// A CDI spec in the form that `nvidia-ctk cdi generate` writes.
 const GPUS: &str = "---
 cdiVersion: 0.5.0
 kind: example.com/gpu

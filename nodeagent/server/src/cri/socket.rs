@@ -1,7 +1,8 @@
 //! The socket, which only root may open, and its further names.
 //!
-//! Those are hard links, which also work in a pod that mounts only their directory. That a name is ours shows in its inode, also to
-//! `keelson down`. A containerd that starts later replaces the one at its path, as it does any socket that it finds there.
+//! The further names are hard links, which also work in a pod that mounts only their directory. The
+//! inode shows that a name is ours, also to `keelson down`. A containerd that starts later replaces
+//! the link at its path, as it does any socket that it finds there.
 
 use std::fs::{self, Permissions};
 use std::io;

@@ -29,7 +29,7 @@ impl View {
         only("container", id, self.containers.iter().filter(|container| container.id.starts_with(id)))
     }
 
-    /// By a name, or by the beginning of its id.
+    /// Finds an image by one of its names, or by a prefix of its ID.
     pub fn find_image(&self, text: &str) -> Option<&Image> {
         let name = full_image_name(text);
         let named = self.images.iter().find(|image| name.as_ref().is_some_and(|name| image.names.contains(name)));
@@ -191,7 +191,7 @@ fn labels(container: &Container) -> Texts {
 
 fn bind_mount(mount: &Value) -> Option<cri::Mount> {
     let has = |option: &str| mount["options"].as_array().is_some_and(|all| all.iter().any(|one| one == option));
-    // In the order of CRI's enumeration.
+    // The options are in the order of CRI's mount propagation enum.
     let propagation = (0..).zip(["rprivate", "rslave", "rshared"]).find(|(_, option)| has(option));
     (has("bind") || has("rbind")).then_some(cri::Mount {
         container_path: mount["destination"].as_str()?.to_owned(),

@@ -30,7 +30,7 @@ use super::service::NodeService;
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// Long enough for a SYN to be sent three times.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(4);
-/// Of one pod.
+/// The most containers that are examined in one pod.
 const MAX_EXAMINED: usize = 5;
 
 #[tonic::async_trait]

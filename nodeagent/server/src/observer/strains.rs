@@ -13,13 +13,13 @@ use nodeagent_runtime::{Container, ContainerFilter, ContainerState, Count, Count
 
 use super::{disks, limits};
 
-/// Of the kernel's scheduler, as containers get it.
+/// The CPU quota period of the kernel's scheduler, as containers get it.
 const PERIOD: Duration = Duration::from_millis(100);
 /// Fewer throttled periods come with any start.
 const MIN_THROTTLED: u64 = 30;
 /// Between the two samples that tell whether a container is throttled or blocked now.
 const WINDOW: Duration = Duration::from_millis(600);
-/// In percent.
+/// The percentage of its memory limit from which a container counts as near the limit.
 const NEAR_MEMORY_LIMIT: u64 = 90;
 /// So many threads of a container are sampled.
 const MAX_THREADS: usize = 256;
@@ -38,7 +38,7 @@ fn strain(kind: Kind, pod_uid: &str, name: &str, (amount, total): (u64, u64)) ->
     Strain { kind: kind.into(), pod_uid: pod_uid.to_owned(), name: name.to_owned(), amount, total, ..Strain::default() }
 }
 
-/// Those that were throttled, and all in which it ran.
+/// Returns the number of throttled CPU periods, and of all periods in which the container ran.
 fn periods(counts: &Counts) -> (u64, u64) {
     (counts.get(Count::ThrottledPeriods).unwrap_or(0), counts.get(Count::Periods).unwrap_or(0))
 }

@@ -12,7 +12,7 @@ const MAX_ENTRIES: usize = 1000;
 const SCRATCH: [&str; 9] = ["tmp", "run", "etc", "usr", "var/tmp", "var/run", "var/log", "var/cache", "var/lib/nginx"];
 
 pub struct Mount {
-    /// In the container.
+    /// The mount path in the container.
     pub path: String,
     /// On the node.
     pub source: PathBuf,

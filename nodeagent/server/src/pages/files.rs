@@ -14,7 +14,7 @@ use tonic::body::Body;
 use super::{PLAIN, text};
 
 const HTML: &str = "text/html; charset=utf-8";
-/// Of a directory's entries.
+/// The most entries that a directory listing shows.
 const LISTED: usize = 10_000;
 
 /// `path` as it stands in the request, after `/logs`.

@@ -58,7 +58,7 @@ impl Labels {
         }
     }
 
-    /// In the order of their names.
+    /// Returns the labels, plus `further` if given, sorted by name.
     pub fn with<'a>(&'a self, further: Option<(&'a str, &'a str)>) -> Vec<(&'a str, &'a str)> {
         let own = [
             ("container", &self.container),

@@ -1,4 +1,5 @@
-//! Who may read what the node tells: the API server decides, as it does for its own resources.
+//! Authorizes reads of the node's endpoints. The API server decides, as it does for its own
+//! resources.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -21,7 +22,7 @@ const KEPT: usize = 256;
 
 pub struct Authorizer {
     context: Context,
-    /// By who asks for what.
+    /// Cached authorization decisions, keyed by a hash of the caller and of what it requests.
     verdicts: Mutex<HashMap<[u8; 32], (Instant, Verdict)>>,
 }
 

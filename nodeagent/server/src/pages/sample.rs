@@ -29,7 +29,7 @@ pub struct Sample {
     /// Bytes.
     pub node_memory: u64,
     pub node_interfaces: Vec<Interface>,
-    /// Those of which a container runs, by namespace and name.
+    /// The pods that have a running container, sorted by namespace and name.
     pub pods: Vec<Running>,
 }
 

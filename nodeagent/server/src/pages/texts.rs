@@ -57,7 +57,7 @@ pub fn resource(sample: &Sample) -> String {
     text
 }
 
-/// Of `/metrics`: what dashboards and alerts about nodes and full volumes ask for.
+/// Renders the metrics of `/metrics` that dashboards and alerts about nodes and full volumes query.
 pub fn kubelet(sample: &Sample, disks: &Disks) -> String {
     const OF_CLAIMS: [Row<FileSystem, u64>; 6] = [
         ("kubelet_volume_stats_capacity_bytes", "Capacity of the volume in bytes.", |disk| disk.capacity.bytes),

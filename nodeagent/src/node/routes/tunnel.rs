@@ -11,7 +11,7 @@ use super::Uplink;
 use super::error::{Error, failed};
 
 pub const NAME: &str = keelson_mesh::VXLAN_DEVICE;
-/// Of VXLAN-GPE by IANA; other network plugins use other forms, on other ports.
+/// The IANA port for VXLAN-GPE. Other network plugins use other forms of VXLAN, on other ports.
 const PORT: u16 = 4790;
 /// Both ends have to say the same.
 pub const NETWORK_ID: u64 = 75;

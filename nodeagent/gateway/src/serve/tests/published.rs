@@ -13,7 +13,7 @@ struct Application {
     source: String,
     #[serde(default)]
     ingresses: Vec<Published>,
-    /// Of an HTTPRoute.
+    /// The rules of an HTTPRoute.
     rules: Option<Value>,
     requests: Vec<Value>,
     /// The reason of the event with which all its requests get an error.

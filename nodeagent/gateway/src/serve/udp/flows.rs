@@ -16,7 +16,7 @@ use super::socket::Ends;
 
 /// The datagrams between one port of a client and one endpoint.
 pub struct Flow {
-    /// Of its listener.
+    /// The namespace of the flow's listener.
     pub namespace: Arc<str>,
     pub target: Target,
     pub endpoint: SocketAddr,

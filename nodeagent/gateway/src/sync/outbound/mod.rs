@@ -33,7 +33,7 @@ use told::Refused;
 pub use told::Told;
 use view::{View, Watches};
 
-/// Of one namespace.
+/// The most outbound backends that one namespace may have.
 const MAX_PER_NAMESPACE: usize = 256;
 
 /// A backend, and what it is to lead to.

@@ -59,7 +59,7 @@ impl Names {
         followed.response.lock().clone()
     }
 
-    /// Those that nobody has asked for since the last call.
+    /// Stops following the names that have not been asked for since the last call.
     pub fn forget_unused(&self) {
         self.followed.lock().retain(|_, followed| std::mem::take(&mut followed.is_used));
     }

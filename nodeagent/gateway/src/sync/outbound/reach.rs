@@ -21,7 +21,7 @@ const MAX_ADDRESSES: usize = 256;
 
 pub type Labels = BTreeMap<String, String>;
 
-/// By these the node proxies let policies select the gateway.
+/// The labels by which the node proxies let NetworkPolicies select the gateway.
 static GATEWAY: LazyLock<Labels> = LazyLock::new(|| [("k8s-app".to_owned(), "keelson-gateway".to_owned())].into());
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,7 +63,7 @@ impl Rejection {
 pub struct Identity<'a> {
     pub namespace: &'a str,
     pub labels: &'a Labels,
-    /// Those for TCP.
+    /// The pod's named TCP ports.
     pub named_ports: &'a [(String, u16)],
 }
 
@@ -71,16 +71,17 @@ pub trait Cluster {
     fn domain(&self) -> &str;
     fn pod_ranges(&self) -> &[IpNet];
     fn service(&self, key: &ObjectKey) -> Option<&Service>;
-    /// Those that have it as a cluster IP, as an external IP or from a load balancer.
+    /// Returns the Services that have this address as a cluster IP, as an external IP or from a
+    /// load balancer.
     fn services_at(&self, address: IpAddr) -> Vec<&Service>;
     fn endpoints(&self, service: &ObjectKey, port: &str) -> Vec<SocketAddr>;
     /// None if the cluster has no NetworkPolicy, so that pods need not be known.
     fn pods_at(&self, address: IpAddr) -> Option<Vec<Identity<'_>>>;
     fn namespace_labels(&self, namespace: &str) -> Option<&Labels>;
     fn policies<'a>(&'a self, namespace: &'a str) -> Vec<&'a Rules>;
-    /// In the status of a Node.
+    /// Returns true if the address is in the status of a Node.
     fn is_of_node(&self, address: IpAddr) -> bool;
-    /// Of this machine.
+    /// Returns true if the address belongs to this machine.
     fn is_local(&self, address: IpAddr) -> bool;
     /// Whether this gateway serves that port.
     fn is_served(&self, address: SocketAddr) -> bool;

@@ -7,7 +7,7 @@ use keelson_client::events::EventRecorder;
 
 use crate::sync::Context;
 
-/// By the UID of an Ingress or a Service, its first rejection.
+/// The first rejection of each Ingress or Service, keyed by its UID.
 pub type Refused = BTreeMap<Box<str>, (ObjectReference, String)>;
 
 #[derive(Default)]

@@ -175,7 +175,7 @@ impl Cluster for View<'_> {
         self.snapshots.nodes.by_index(BY_ADDRESS, &address.to_string()).next().is_some()
     }
 
-    /// In doubt it is.
+    /// Treats every address as local if the machine's addresses cannot be listed.
     fn is_local(&self, address: IpAddr) -> bool {
         let all =
             self.local.get_or_init(|| Some(nix::ifaddrs::getifaddrs().ok()?.filter_map(|it| ip_of(&it)).collect()));

@@ -34,7 +34,7 @@ pub struct Port {
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct SliceFacts {
-    /// By label.
+    /// The endpoints, sorted by DNS label.
     pub endpoints: Vec<Endpoint>,
     pub ports: Vec<Port>,
 }
@@ -76,7 +76,7 @@ impl SliceFacts {
     pub fn of(slice: &EndpointSlice) -> SliceFacts {
         let mut endpoints = Vec::new();
         for endpoint in slice.endpoints.iter().flatten() {
-            // Who wants endpoints that are not ready published has them marked as ready.
+            // A Service that publishes not-ready addresses has its endpoints marked as ready.
             if endpoint.conditions.as_ref().and_then(|conditions| conditions.ready) == Some(false) {
                 continue;
             }

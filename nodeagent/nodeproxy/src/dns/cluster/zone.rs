@@ -155,7 +155,7 @@ impl Zone {
         records.encode(request)
     }
 
-    /// Those of the family that is asked for.
+    /// Responds with the addresses of the IP family that the query asks for.
     fn addresses(&self, request: &Request, all: &[IpAddr]) -> Response {
         let wanted: Vec<IpAddr> = match request.kind() {
             RecordType::A => all.iter().filter(|address| address.is_ipv4()).copied().collect(),

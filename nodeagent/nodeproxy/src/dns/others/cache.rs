@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use super::super::response::Response;
 
-/// Of one half.
+/// The most responses in one half of the cache.
 const MAX_RESPONSES: usize = 8192;
 const MAX_BYTES: usize = 4 << 20;
 
@@ -18,7 +18,7 @@ const MAX_BYTES: usize = 4 << 20;
 pub struct Cache {
     young: HashMap<Box<[u8]>, Kept>,
     old: HashMap<Box<[u8]>, Kept>,
-    /// Of the young half.
+    /// The size of the young half.
     bytes: usize,
 }
 

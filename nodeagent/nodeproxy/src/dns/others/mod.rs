@@ -34,7 +34,7 @@ const UNDER_WAY: usize = 1000;
 
 /// Gets the response and its age.
 pub type Reply = Box<dyn FnOnce(&Response, Duration) + Send>;
-/// Those who asked the same.
+/// The clients that are waiting for the same query.
 type Askers = Vec<(Reply, Share)>;
 
 pub struct Others {

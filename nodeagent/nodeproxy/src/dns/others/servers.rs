@@ -1,4 +1,5 @@
-//! Who is asked about which names: the node's own servers, and those of single domains.
+//! Chooses the upstream DNS servers for a name: the node's own servers, or the servers for a
+//! particular domain.
 
 use std::net::{IpAddr, SocketAddr, SocketAddrV6};
 use std::path::{Path, PathBuf};

@@ -133,7 +133,8 @@ impl Node {
         self.pods.iter().for_each(|pod| pod.ip("neighbor flush all"));
     }
 
-    /// Who gets a TCP connection to whom, a row each: pod 0 to 0, 1, 2, and so on.
+    /// Asserts which pods can open a TCP connection to which. There is a row for each source: pod 0
+    /// to pods 0, 1, 2, and so on.
     fn expect(&self, rows: [&str; 3]) {
         let listeners: Vec<TcpListener> =
             self.pods.iter().map(|pod| pod.run(|| TcpListener::bind("[::]:80").expect("listen"))).collect();

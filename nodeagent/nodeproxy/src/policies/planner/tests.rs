@@ -113,7 +113,7 @@ fn passes(ruleset: &Ruleset, packet: Packet) -> bool {
     })
 }
 
-/// Who reaches whom at a port, as rows of `.` and `X`, in the order of [`everybody`].
+/// Returns which pods reach which at a port, as rows of `.` and `X`, in the order of [`everybody`].
 fn reachability(ruleset: &Ruleset, protocol: Protocol, port: u16) -> Vec<String> {
     let row = |from: &String| {
         let probe = |to: &String| {

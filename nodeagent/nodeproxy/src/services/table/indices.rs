@@ -24,7 +24,7 @@ pub fn arrange(known: &[SocketAddr], target: &mut Target) {
     }
     let mut new: HashSet<SocketAddr> = wanted.iter().copied().collect();
     let count = new.len();
-    // Who stays, at its index; who stood behind the new end has to move.
+    // An endpoint that stays keeps its index, unless the index is beyond the new end.
     let mut numbered: Vec<Option<SocketAddr>> = vec![None; count];
     for (slot, endpoint) in numbered.iter_mut().zip(known) {
         *slot = new.take(endpoint);

@@ -29,7 +29,7 @@ use super::tallies::{self, NO_ENDPOINT};
 use crate::policies::GATEWAY_MARK;
 use crate::services::frontend::Protocol;
 
-/// Of our tables in all families.
+/// The name of the proxy's Service tables in all families.
 pub const NAME: &str = "keelson-services";
 /// Packets that are to leave under the node's address; kube-proxy's bit.
 const MASQUERADE: u32 = 0x4000;

@@ -1,4 +1,5 @@
-//! Who gets in, and what the backend is told. The status and all headers that the backend sees are equal, or the route is closed.
+//! Compares with nginx which clients get in, and what the backend is told. The status and all
+//! headers that the backend sees must be equal, or else the route must be closed.
 
 use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;

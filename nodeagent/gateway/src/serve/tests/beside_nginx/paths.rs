@@ -34,7 +34,7 @@ struct Location {
     path: &'static str,
     kind: &'static str,
     service: String,
-    /// Of its Ingress.
+    /// The number of the location's Ingress.
     number: usize,
     annotations: BTreeMap<&'static str, &'static str>,
 }

@@ -110,7 +110,7 @@ fn any_route() -> impl Strategy<Value = Route> {
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// In batches of several changes, with a restart after some.
+    /// Applies batches of several changes, with a restart after some batches.
     #[test]
     fn whatever_happens_the_kernel_holds_what_is_wanted(
         batches in proptest::collection::vec(

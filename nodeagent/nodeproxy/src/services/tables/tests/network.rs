@@ -17,7 +17,7 @@ type Job = Box<dyn FnOnce() + Send>;
 pub struct Host {
     pub name: &'static str,
     jobs: Sender<Job>,
-    /// Of the thread whose namespace it is.
+    /// The ID of the thread that owns the network namespace.
     thread: i32,
 }
 

@@ -20,7 +20,7 @@ pub fn opening(from: u16, to: u16) -> Vec<u8> {
     let ports = [from, to].map(u16::to_be_bytes).concat();
     let chunk = [1, 0, 0, 20, 0, 0, 0, 7, 0, 1, 0, 0, 0, 1, 0, 1, 0, 0, 0, 1];
     let mut packet = [&ports[..], &[0; HEADER - 4], &chunk].concat();
-    // Of a packet with a wrong sum the kernel takes no notice.
+    // The kernel ignores a packet with a wrong checksum.
     let sum = checksum(&packet);
     packet[8..HEADER].copy_from_slice(&sum.to_le_bytes());
     packet
