@@ -15,14 +15,15 @@ pub fn megabytes(cluster: &Cluster, prefixes: &[&str]) -> Result<f64> {
     Ok(kilobytes as f64 / 1024.0)
 }
 
-/// In kB.
+/// Returns the resident memory of a process, in kB.
 pub fn resident(pid: i32) -> Result<u64> {
     let text = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
     let line = text.lines().find(|line| line.starts_with("VmRSS:")).ok_or("a process has a VmRSS line")?;
     Ok(line.split_whitespace().nth(1).ok_or("VmRSS has a value")?.parse()?)
 }
 
-/// Of all threads that the first process has now whose name starts so.
+/// Returns the CPU time of all current threads of the first process whose name starts with
+/// `prefix`.
 pub fn cpu_time(cluster: &Cluster, prefix: &str) -> Result<Duration> {
     let process = cluster.processes()?.into_iter().find(|process| process.starts_with(prefix));
     let pid = cluster.pid_of(&process.ok_or_else(|| format!("no {prefix} runs"))?)?;

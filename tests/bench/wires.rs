@@ -56,7 +56,7 @@ impl Wires {
         while tls.is_handshaking() {
             tls.complete_io(&mut socket)?;
         }
-        // Of what came behind the handshake.
+        // Keep the data that arrived right after the handshake.
         let mut pending = Vec::new();
         take(&mut tls, &mut pending)?;
         socket.set_nonblocking(true)?;

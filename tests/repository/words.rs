@@ -19,7 +19,7 @@ const PRIVATE: [(&str, &str); 13] = [
     ("wish", "preference or request"),
 ];
 
-/// In lower case: `open_port` and `OpenPort` both have `open` and `port`.
+/// Splits a name into lower-case words: `open_port` and `OpenPort` both give `open` and `port`.
 fn words(name: &str) -> Vec<String> {
     let mut words = vec![String::new()];
     for (before, letter) in " ".chars().chain(name.chars()).zip(name.chars()) {

@@ -284,7 +284,7 @@ async fn load(pid: i32, proxy: &Server, is_tls: bool, path: &'static str, second
     Ok((load.per_second, format!("{}, {microseconds:.1} µs of CPU each, {megabytes:.1} MB", load.text())))
 }
 
-/// In user space and in the kernel, which counts in hundredths.
+/// Returns a process's user and system CPU time. The kernel counts it in hundredths of a second.
 fn cpu_seconds(pid: i32) -> Result<f64> {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat"))?;
     let fields = stat.rsplit(") ").next().unwrap_or_default().split(' ').skip(11).take(2);

@@ -33,7 +33,7 @@ async fn start(has_history: bool) -> Result<(Standalone, Server, Connection)> {
 
 pub async fn measure(seconds: u64, table: &mut Table) -> Result<()> {
     for clients in [1, 64] {
-        // In turns, so that a change of the machine's load falls on both.
+        // The two variants alternate, so that a change of the machine's load affects both.
         let mut rates = [0.0; 2];
         for has_history in [false, true, true, false] {
             let (_running, server, _) = start(has_history).await?;

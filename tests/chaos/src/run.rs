@@ -34,7 +34,7 @@ pub struct Run {
     clock: Arc<Clock>,
     urls: Arc<Vec<String>>,
     dice: StdRng,
-    /// Those of the clients, then those of one reader for each member.
+    /// The generators of the clients, then the generators of one reader for each member.
     generators: Vec<Generator>,
     beginning: Beginning,
     asked: Arc<AtomicI64>,

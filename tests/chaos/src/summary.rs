@@ -99,7 +99,7 @@ impl fmt::Display for Summary {
     }
 }
 
-/// Of operations, how many succeeded, were rejected, and got no response.
+/// Counts the operations that succeeded, were rejected, and got no response.
 pub fn tally(operations: &[Operation]) -> (usize, usize, usize) {
     let count = |is_it: fn(&Outcome) -> bool| operations.iter().filter(|operation| is_it(&operation.outcome)).count();
     (

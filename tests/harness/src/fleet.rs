@@ -13,7 +13,8 @@ use nix::unistd::Pid;
 
 use super::{Background, Cluster, Result, catching, eventually, run, scratch_directory};
 
-/// Of the wire's own end, where a test's servers stand (of the block for tests between networks, RFC 2544).
+/// The address of the wire's own end, where a test's servers listen. It is from the block for tests
+/// between networks (RFC 2544).
 pub const WIRE: &str = "198.18.0.1";
 pub const WIRE_MAC: &str = "02:00:00:00:00:01";
 

@@ -32,7 +32,8 @@ impl Installed {
         self.install_as(name, &program(name)?)
     }
 
-    /// By a process of its own: a file that this one has open for writing while another thread forks cannot be run.
+    /// Installs a file under `name`, using a separate process: a file that this process has open
+    /// for writing while another thread forks cannot be executed.
     pub fn install_as(&self, name: &str, file: &Path) -> Result<()> {
         let output = run("install", &[file, &self.0.path().join(name)], None)?;
         if output.succeeded() { Ok(()) } else { Err(output.stderr.into()) }

@@ -9,7 +9,7 @@ use rand::seq::IteratorRandom as _;
 
 use crate::{machine, record};
 
-/// Of one run.
+/// The most faults in one run.
 const MAX_FAULTS: usize = 8;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]

@@ -34,7 +34,8 @@ use clap::Parser;
 
 use scenarios::Scenario;
 
-/// Of simulated time, for one run. It allows for the longest waits of the controllers, which are of five minutes.
+/// The limit on simulated time for one run. It allows for the controllers' longest waits, which are
+/// five minutes.
 const TIME_LIMIT: Duration = Duration::from_secs(20 * 60);
 /// A cluster in which nothing is written for so long, after its last fault, has settled.
 const QUIET: Duration = Duration::from_secs(10);

@@ -49,7 +49,8 @@ struct State {
     hangs_until: Duration,
     /// Its renewals seem to succeed and go nowhere.
     believes_it_leads: bool,
-    /// By resource: until when its watches show nothing, and whether they expire then.
+    /// The held watches, keyed by resource: until when they deliver nothing, and whether they
+    /// expire then.
     held: BTreeMap<String, (Duration, bool)>,
 }
 

@@ -7,7 +7,7 @@ use serde_json::Value;
 
 pub const NAMESPACE: &str = "default";
 
-/// By kind, namespace and name.
+/// The objects, keyed by kind, namespace and name.
 #[derive(Default)]
 pub struct Objects(BTreeMap<String, BTreeMap<(String, String), Arc<Value>>>);
 
@@ -24,7 +24,7 @@ impl Objects {
         self.0.get(kind).into_iter().flat_map(BTreeMap::values)
     }
 
-    /// In any namespace: the scenarios use no name twice.
+    /// Finds an object by name in any namespace. The scenarios use no name twice.
     pub fn named(&self, kind: &str, name: &str) -> Option<&Arc<Value>> {
         self.all(kind).find(|object| object.name() == name)
     }
@@ -91,12 +91,12 @@ pub trait Object {
         self.items("status.conditions").iter().any(|one| one["type"] == kind && one["status"] == "True")
     }
 
-    /// Of a pod.
+    /// Returns true if this pod is ready and not terminating.
     fn is_serving(&self) -> bool {
         self.has_condition("Ready") && !self.is_terminating()
     }
 
-    /// Of a pod.
+    /// Returns the image of this pod's first container.
     fn image(&self) -> &str {
         self.at("spec.containers")[0].text("image")
     }

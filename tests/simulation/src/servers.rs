@@ -20,7 +20,7 @@ use crate::store::Member;
 use crate::{machine, record};
 
 pub const SERVERS: usize = 2;
-/// Of a request of the user or of a node, a second apart.
+/// How many times a request of the user or of a node is attempted, a second apart.
 const ATTEMPTS: usize = 120;
 
 static RUNNING: OnceLock<Vec<(Server, Member)>> = OnceLock::new();

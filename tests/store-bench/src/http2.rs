@@ -56,7 +56,8 @@ pub struct Headers {
     spelled_out: Rc<[u8]>,
 }
 
-/// Those that were spelled out last, by their positions: fields of the static table, then the newest of the server's own.
+/// The headers that were last spelled out, encoded as HPACK indices: fields of the static table,
+/// then the newest entries of the server's dynamic table.
 const AGAIN: &[u8] = &[0x83, 0x86, 0x80 | 65, 0x80 | 64, 0x80 | 63, 0x80 | 62];
 
 impl Headers {

@@ -83,7 +83,7 @@ impl Cluster {
         self.members.iter().filter_map(|member| member.process.as_ref()).map(|process| of(process.id())).sum()
     }
 
-    /// Of all members, in microseconds.
+    /// Returns the total CPU time of all members, in microseconds.
     pub fn cpu_time(&self) -> u64 {
         self.sum(|id| {
             let text = std::fs::read_to_string(format!("/proc/{id}/stat")).unwrap_or_default();

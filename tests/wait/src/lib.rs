@@ -6,7 +6,7 @@ use std::fmt::Display;
 use std::time::{Duration, Instant};
 
 pub const LIMIT: Duration = Duration::from_secs(180);
-/// In the error of a wait that has reached its limit.
+/// The text in the error of a wait that has timed out.
 pub const RAN_OUT: &str = ": not within ";
 
 /// What a poll returns: `true`, `Some` and `Ok` end the wait.

@@ -28,7 +28,7 @@ pub async fn fill(server: &Server, numbers: Range<usize>) -> Result<()> {
     write(server, numbers, writes).await
 }
 
-/// Of addresses that no pod of the cluster has.
+/// Returns an EndpointSlice with addresses that no pod of the cluster has.
 pub fn slice(number: usize) -> Value {
     let endpoint = |index| json!({ "addresses": [format!("10.244.{}.{}", 100 + number % 100, 1 + index)] });
     json!({ "apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice", "addressType": "IPv4",

@@ -45,7 +45,7 @@ pub async fn explain(server: &Server, count: usize, table: &mut Table) -> Result
     drop(listed);
     crowd::write(server, 0..pods, move |number| vec![nodes::report(NAMESPACE, &names[number], "Running")]).await?;
     deployment("too-large", 1, "100").send(&mut connection).await?;
-    // Who follows the pods catches up first.
+    // Let the watchers of the pods catch up first.
     tokio::time::sleep(AT_REST).await;
 
     let stuck = format!("/keelson/v1/why?group=apps&resource=deployments&namespace={NAMESPACE}&name=too-large");

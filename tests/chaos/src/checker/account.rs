@@ -185,7 +185,7 @@ impl Account {
     }
 }
 
-/// Who may have made a revision that nobody was told of.
+/// The operations that may have made a revision that no client was told of.
 struct Authors<'a> {
     by_value: HashMap<&'a str, &'a Operation>,
     /// Open operations that only delete, in the order of their invocations.

@@ -68,7 +68,7 @@ impl Connection {
         }
     }
 
-    /// By the plainest call that can say it.
+    /// Sends the request with the simplest RPC that can express it.
     async fn call(&self, request: &Request) -> Result<(Answer, u64), Failure> {
         let mut kv = KvClient::new(self.channel.clone());
         match request {

@@ -58,7 +58,7 @@ impl Generator {
         Self { client, mix: ALL, dice, written: 0, known: HashMap::new(), revision: 0 }
     }
 
-    /// Of one that changes nothing.
+    /// Returns a generator for a client that only reads.
     pub fn reader(client: u32, dice: StdRng) -> Self {
         Self { mix: READS, ..Self::new(client, dice) }
     }

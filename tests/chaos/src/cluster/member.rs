@@ -17,7 +17,7 @@ use crate::{Error, Result};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Process {
     Running,
-    /// By SIGSTOP.
+    /// The process is stopped by SIGSTOP.
     Stopped,
     Dead,
 }

@@ -418,7 +418,8 @@ impl Executor {
         })
     }
 
-    /// Who led is in the members' logs, also where nobody could be asked.
+    /// Reads from the members' logs which member led, which also covers times when no member could
+    /// be asked.
     fn read_logs(&self) {
         for member in &self.cluster.members {
             // One that never ran has none.

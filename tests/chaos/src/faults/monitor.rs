@@ -1,4 +1,5 @@
-//! Who leads, asked of every member all the time and read in their logs; and whether ever two led one term.
+//! Tracks the leader by polling every member and reading their logs, and checks whether two members
+//! ever led in one term.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

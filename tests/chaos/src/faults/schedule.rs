@@ -28,7 +28,7 @@ pub enum FaultKind {
     Move,
 }
 
-/// Who is meant; found out when the fault begins.
+/// The member that a fault hits. It is resolved when the fault begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Target {
     Leader,
@@ -63,7 +63,7 @@ pub enum Fault {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
     Begin(Fault),
-    /// Of the fault that the step of this number began.
+    /// Ends the fault that the step with this number began.
     End(usize),
 }
 

@@ -1,4 +1,4 @@
-//! Who led, by the members' own logs. Pure.
+//! Finds the leaders in the members' own logs, without I/O.
 //!
 //! A member may lead for a moment in which nobody asks it, or one whose clients' listener is not open yet. Whoever follows it,
 //! and it itself, writes that down.

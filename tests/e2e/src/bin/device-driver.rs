@@ -108,7 +108,7 @@ fn list_and_watch(socket: &'static str) -> Result<Response<Body>> {
 }
 
 fn respond(socket: &str, method: &str, request: &[u8]) -> Result<Vec<u8>> {
-    // Of the one container, or the one claim.
+    // The first field holds the request's only container or only ResourceClaim.
     let first = field(request, 1).unwrap_or_default();
     let texts = |message, number| fields(message, number).map(String::from_utf8_lossy).collect::<Vec<_>>();
     Ok(match method {

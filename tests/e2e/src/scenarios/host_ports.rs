@@ -75,7 +75,8 @@ fn in_the_nodes_network(world: &World) -> Result<()> {
     }
     world.served_by(&Asker::Pod(&kubectl, "host"), "tcp", "host:80", &responses)?;
     assert_eq!(text(&kubectl.get("pod host")?, "/status/podIP")?, node);
-    // Who may write EndpointSlices leads nobody to what only the node itself may reach.
+    // A user who may write EndpointSlices cannot lead clients to what only the node itself may
+    // reach.
     for address in ["127.0.0.1", "169.254.169.254"] {
         let slice = json!({ "apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice", "metadata": { "name": "own" },
             "addressType": "IPv4", "endpoints": [{ "addresses": [address] }], "ports": [{ "port": 80 }] });

@@ -276,7 +276,7 @@ fn streams(world: &World, kubectl: &Kubectl) -> Result<()> {
     says("get pod left", &["Running"])?;
     says("delete pod left --now", &["pod \"left\" deleted"])?;
 
-    // Who watches sees all of it once, however it ends.
+    // An attached client sees all output exactly once, however the container ends.
     let brief =
         ["run", "brief", "--rm", "--attach", "--restart=Never", "--pod-running-timeout=60s", "--image", &busybox];
     let script = ["--", "sh", "-c", "sleep 2; echo once; exit 3"];

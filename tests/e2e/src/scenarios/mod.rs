@@ -99,7 +99,7 @@ pub fn all() -> Vec<Scenario<World>> {
     on_the_cluster.extend(workloads::scenarios());
     on_the_cluster.push(Scenario::alone("down-and-up-again", life_cycle::down_and_up_again));
     on_the_cluster.extend(lost_quorum::SCENARIOS);
-    // Those that run side by side come first: one that runs alone would part them.
+    // Scenarios that run in parallel come first: a scenario that runs alone would split them up.
     on_the_cluster.sort_by_key(Scenario::runs_alone);
 
     let mut scenarios = vec![Scenario::alone("up", life_cycle::up)];
@@ -134,7 +134,8 @@ pub fn all() -> Vec<Scenario<World>> {
     scenarios
 }
 
-/// Those that run only when they are named: they take long, measure, or need Docker.
+/// Returns the scenarios that run only when they are named: they take long, measure, or need
+/// Docker.
 pub fn long() -> Vec<Scenario<World>> {
     servers::LONG
         .into_iter()

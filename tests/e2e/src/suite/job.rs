@@ -12,7 +12,7 @@ use super::report::{Outcome, Verdict};
 use super::runtime::Runtime;
 
 const OUTPUT: &str = "output.log";
-/// In the notation of `timeout`. It only ends a job that would never end.
+/// A job's time limit, in the notation of `timeout`. It only ends a job that would never end.
 const LIMIT: &str = "40m";
 
 #[derive(Debug, PartialEq)]

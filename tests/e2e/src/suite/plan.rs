@@ -12,7 +12,7 @@ use crate::scenarios::{self, World};
 const MAX_SECOND_TRIES: usize = 3;
 /// The component tests that run containers.
 const RUNTIME_TESTS: &str = "--filterset=binary_id(nodeagent::agent) & not test(/^ways::/)";
-/// Those of them that fit into the default's minute.
+/// The subset of [`RUNTIME_TESTS`] that fits into the minute of the default run.
 const QUICK_RUNTIME_TESTS: &str = "--filterset=binary_id(nodeagent::agent) & test(/^(pinning|restarts|runtime)::/)";
 
 #[derive(PartialEq)]

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use super::runtime::Runtime;
 
 const SLOWEST: usize = 10;
-/// Of a cause, in characters. The logs have all of it.
+/// How many characters of a failure's cause are shown. The logs have all of it.
 const CAUSE_SHOWN: usize = 400;
 
 #[derive(Clone, Copy, Debug, PartialEq)]

@@ -77,7 +77,7 @@ impl Front {
         self.released.notify_all();
     }
 
-    /// Those whose first host is this.
+    /// Returns the orders whose first host is `host`.
     pub fn orders(&self, host: &str) -> Vec<Value> {
         self.state().orders.iter().filter(|order| order["identifiers"][0]["value"] == host).cloned().collect()
     }

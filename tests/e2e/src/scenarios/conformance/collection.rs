@@ -101,7 +101,7 @@ impl Collection {
         self.find(target)?.ok_or_else(|| format!("{} is not there", self.path(target)).into())
     }
 
-    /// Of a list, in its order.
+    /// Lists the objects and returns their names, in the order of the list.
     pub fn names(&self, query: &str) -> Result<Vec<String>> {
         Ok(each(&self.get(query)?["items"]).map(|item| name_of(item).to_owned()).collect())
     }

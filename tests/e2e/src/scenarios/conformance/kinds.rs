@@ -54,12 +54,12 @@ fn conditions(since: Value) -> [Value; 2] {
     of("conditions", [vec![condition("Patched")], vec![condition("Patched"), condition("Updated")]])
 }
 
-/// Of which nothing changes but a label.
+/// Returns a life cycle in which only a label changes.
 fn labelled(kind: &'static str, object: Value) -> LifeCycle {
     LifeCycle { patches: &[STRATEGIC], ..LifeCycle::of(kind, object) }
 }
 
-/// Of which a field of the spec changes.
+/// Returns a life cycle in which a field of the spec changes.
 fn changing<Inner: Into<Value>>(kind: &'static str, spec: Value, field: &str, values: [Inner; 2]) -> LifeCycle {
     LifeCycle { changes: of("spec", of(field, values)), ..LifeCycle::of(kind, json!({ "spec": spec })) }
 }
@@ -85,7 +85,8 @@ fn priority_levels() -> LifeCycle {
     LifeCycle { statuses, ..changing("PriorityLevelConfiguration", spec, "limited", shares) }
 }
 
-/// Of policies that no binding names, and that so apply to nothing.
+/// Returns the match constraints for policies that no binding names, and that therefore apply to
+/// nothing.
 fn all_deployments() -> Value {
     let rule =
         json!({ "operations": ["CREATE"], "apiGroups": ["apps"], "apiVersions": ["v1"], "resources": ["deployments"] });

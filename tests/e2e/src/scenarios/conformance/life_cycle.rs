@@ -30,7 +30,7 @@ impl LifeCycle {
         Self { kind, object, names: Vec::new(), patches: &[MERGE], changes: [json!({}), json!({})], statuses: None }
     }
 
-    /// In JSON, and again in protobuf.
+    /// Runs the life cycle in JSON, and again in protobuf.
     pub fn run(&self, stage: &Stage) -> Result<()> {
         let mut all = stage.all(self.kind);
         self.is_discovered(stage, &all)?;
@@ -149,7 +149,8 @@ fn goes(all: &Collection, name: &str) -> Result<()> {
     all.until_gone(name)
 }
 
-/// Of so many objects, each was added, changed and deleted, in the order of their versions.
+/// Checks that the informer saw each of `count` objects added, changed and deleted, in
+/// resourceVersion order.
 fn has_seen_the_lives(mut informer: Watch, count: usize) -> Result<()> {
     let (mut lives, mut versions) = (BTreeMap::<String, Vec<String>>::new(), Vec::new());
     informer.until(|change, object| {

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::collection::{STRATEGIC, condition, each, is_true, merged};
 use super::stage::{Spec, Stage};
 
-/// Of a container, in thousandths of a CPU and in MiB. Nought is none.
+/// A container's requests and limits, in millicores and MiB. Zero means none.
 #[derive(Clone, Copy)]
 struct Size {
     requests: (u64, u64),

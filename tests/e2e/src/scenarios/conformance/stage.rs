@@ -40,7 +40,7 @@ const APIS: [(&str, &str, &str); 13] = [
 pub struct Stage<'w> {
     pub world: &'w World,
     pub kubectl: Kubectl,
-    /// Of the namespace. No other spec gives it to anything.
+    /// The name of the namespace. No other spec uses this name for anything.
     pub name: String,
     to_delete: RefCell<Vec<String>>,
 }

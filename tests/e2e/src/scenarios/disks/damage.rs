@@ -15,7 +15,8 @@ use crate::scenarios::operations::{MARKED, create_marked_secret};
 
 const LOADED: &str = "loaded:1";
 const PODS: [&str; 2] = ["pulled", "loaded"];
-/// Of the files of an image, but for those that are mounted over it.
+/// A command that prints the checksums of an image's files, except the files that are mounted over
+/// it.
 const SUMS: &str = "find / -xdev -type f ! -name hosts ! -name hostname ! -name resolv.conf | sort | xargs sha256sum";
 /// Each start costs many seconds.
 const FILES_AT_ONCE: usize = 10;
@@ -183,7 +184,8 @@ impl Bench {
         Ok(())
     }
 
-    /// Of the file that an error names, if it names one. The store counts as one file, and the result says whether it is that.
+    /// Restores the damaged file that an error names, if it names one. The store counts as one
+    /// file, and the result says whether the store was restored.
     fn put_back(&self, damaged: &mut Vec<Damaged>, error: &str) -> Option<Result<bool>> {
         // What was printed before it may tell of files that have been repaired.
         let error = error.rsplit_once("\nkeelson: ").map_or(error, |(_, last)| last);

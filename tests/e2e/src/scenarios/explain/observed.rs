@@ -126,7 +126,8 @@ fn moved_tag(world: &World, kubectl: &Kubectl) -> Result<()> {
     Ok(())
 }
 
-/// Who may only view is told what was observed, may not connect, and hears nothing of other namespaces.
+/// Checks that a user who may only view is told what was observed, may not connect, and learns
+/// nothing about other namespaces.
 fn rights(world: &World, kubectl: &Kubectl) -> Result<()> {
     kubectl.run("create rolebinding viewer --clusterrole=view --user=viewer")?;
     kubectl.run("create role no-logs --verb=get,list --resource=pods")?;

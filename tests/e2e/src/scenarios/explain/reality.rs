@@ -19,7 +19,7 @@ const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/le
 const STEADY_ROUNDS: usize = 4;
 const ROUND: Duration = Duration::from_millis(200);
 
-/// By workload: pods that run, and pods without a node.
+/// The numbers of running pods and of pods without a node, keyed by workload.
 type State = BTreeMap<String, (i64, i64)>;
 
 struct Stage {
@@ -207,7 +207,8 @@ pub fn run(world: &World, seed: u64) -> Result<()> {
     };
     let (before, node, chosen);
     if has_job {
-        // In the order of their priorities, so that the Job begins without a failure.
+        // The workloads start in the order of their priorities, so that the Job begins without a
+        // failure.
         let [job, set] = job_and_daemon_set(random, &namespace);
         start(std::slice::from_ref(&set), &[nodes.len()])?;
         start(&workloads, &replicas)?;

@@ -1,5 +1,5 @@
-//! Who may read one namespace learns nothing of another, or of nodes; and an archive for a bug report has no secrets.
-//! It needs the quick situations.
+//! A user who may read one namespace learns nothing about another, or about nodes; and an archive
+//! for a bug report has no secrets. It needs the quick situations.
 
 use keelson_harness::{Result, eventually, run as run_program};
 

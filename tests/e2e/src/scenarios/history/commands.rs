@@ -89,7 +89,8 @@ pub fn of_objects(world: &World) -> Result<()> {
     with_dependents(&kubectl, &run)
 }
 
-/// Who applied an object can change and remove its fields afterwards, as Helm does.
+/// Checks that the field manager that applied an object can change and remove its fields
+/// afterwards, as Helm does.
 fn with_managers(kubectl: &Kubectl, run: &dyn Fn(&str) -> Result<String>) -> Result<()> {
     let apply = |data: Value| {
         let site = json!({ "apiVersion": "v1", "kind": "ConfigMap", "metadata": { "name": "site" }, "data": data });

@@ -54,7 +54,8 @@ fn list(api: &Api, resource: &'static str) -> Result<Sighting> {
     Ok(Sighting { moment, resource, items: list["items"].take() })
 }
 
-/// By revision while others write; and by time, between two lists that are equal, when they have stopped.
+/// Records lists by revision while writers are active. Once the writers have stopped, records lists
+/// by a time between two equal lists.
 fn round(apis: &[Api], seed: u64, disturb: impl FnOnce() -> Result<()>, sightings: &mut Vec<Sighting>) -> Result<()> {
     std::thread::scope(|scope| {
         let writers: Vec<_> =

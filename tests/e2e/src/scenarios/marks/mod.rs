@@ -17,9 +17,9 @@ use super::{World, life_cycle};
 
 pub const SCENARIO: Scenario<World> = Scenario::apart("marked-values", run);
 
-/// In the Secrets of the namespace `ours`.
+/// The marker in the Secrets of the namespace `ours`.
 const SECRET: Mark = Mark("Vq7SecretMark4Kx9Zp");
-/// In the objects of the namespace `theirs`. It can be a part of an image's name.
+/// The marker in the objects of the namespace `theirs`. It can be part of an image name.
 const FOREIGN: Mark = Mark("w3foreignmark8j5y");
 
 /// A user, and a group.

@@ -53,11 +53,11 @@ pub fn restored_on_a_bare_machine() -> Result<()> {
     let archive = path(&bare, "var/lib/keelson/images/offline.tar");
     fs::create_dir_all(path(&bare, "var/lib/keelson/images"))?;
     fs::write(&archive, busybox()?.as_oci_layout(IMAGE)?)?;
-    // In several frames, with others between them that are to be skipped.
+    // pzstd writes several frames, with skippable frames between them.
     assert!(run("pzstd", &["-1", "--rm", &archive], None)?.succeeded());
     bare.keelson("restore", &[&file, "--passphrase-file", &right])?;
     container_after(&bare, &container)?;
-    // By the kubeconfig of the lost machine, which names loopback.
+    // This uses the kubeconfig of the lost machine, which names the loopback address.
     eventually("the pod is reached", || bare.within(|| lost.cluster.kubectl()?.run("exec steady -- true")))?;
     assert_eq!(fs::read(path(&bare, "etc/keelson/pki/sa.key"))?, fs::read(path(&lost, "etc/keelson/pki/sa.key"))?);
     assert_eq!(call(&bare, "GET", &format!("{SECRETS}/kept"), None)?["data"]["password"], MARKED);

@@ -122,7 +122,7 @@ pub fn renewed_and_of_another_ca() -> Result<()> {
     watch.until("afterwards")?;
     assert_eq!([pids(&first)?, pids(&second)?, pids(&worker)?], before, "no process was started anew");
 
-    // Those that stay have to make new connections now.
+    // The processes that keep running have to make new connections now.
     for (machine, process) in [(&first, "apiserver"), (&second, "apiserver"), (&second, "raftstore-beta")] {
         kill(Pid::from_raw(machine.cluster.pid_of(process)?), Signal::SIGKILL)?;
     }

@@ -130,7 +130,7 @@ fn a_bad_one_is_shown_and_displaces_nothing(machine: &Machine) -> Result<()> {
     eventually("all is well again", || machine.keelson("status", &[])).map(drop)
 }
 
-/// Of one of the machine's directories, until the file is dropped.
+/// Locks one of the machine's directories until the returned file is dropped.
 fn lock(machine: &Machine, directory: &str) -> Result<File> {
     let directory = File::open(path(machine, directory))?;
     directory.lock()?;

@@ -65,7 +65,7 @@ fn extended(world: &World) -> Result<()> {
     kubectl.run("annotate node node-1 dredged=yes")?;
     shows(&kubectl, "deep", "/spec/nodeName", &json!("node-1"))?;
 
-    // Of the three that could make room, the extender lets only one go.
+    // Three pods could make room, but the extender lets only one be preempted.
     kubectl.run("create priorityclass pilot --value=10")?;
     let node = kubectl.get("pod one")?["spec"]["nodeName"].take();
     pod("pilot", 1, "pilot")?;

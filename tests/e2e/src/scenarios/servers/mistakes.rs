@@ -17,7 +17,7 @@ pub fn joining() -> Result<()> {
         power_cuts(fleet, first, second)?;
         second.kubectl("get nodes --tls-server-name=api.example")?;
 
-        // By the second one, which is a server like the first.
+        // The invitation comes from the second machine, which is a server like the first.
         let join = second.invitation("server")?;
         third.shell("ip addr add 198.18.0.44/24 dev eth0")?;
         let said = third.start(&format!("{join} --advertise-address 198.18.0.44"))?;

@@ -18,7 +18,7 @@ pub struct Writers {
 }
 
 impl Writers {
-    /// In the network of the thread that calls.
+    /// Starts a writer for each server, in the calling thread's network namespace.
     pub fn start(admin: &Api, servers: &[String]) -> Writers {
         let writers = Writers { names: Arc::default() };
         for (server, address) in servers.iter().enumerate() {

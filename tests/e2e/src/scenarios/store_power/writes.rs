@@ -39,7 +39,7 @@ pub struct Writer {
     random: StdRng,
     /// The last acknowledged value, and those that were sent and got no response. None is a key that does not exist.
     possible: BTreeMap<Bytes, Vec<Option<Bytes>>>,
-    /// Of the last acknowledged write.
+    /// The revision of the last acknowledged write.
     revision: i64,
 }
 

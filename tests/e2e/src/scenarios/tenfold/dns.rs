@@ -51,7 +51,7 @@ fn query(name: &str) -> Vec<u8> {
 
 struct Pod {
     socket: UdpSocket,
-    /// Of the responses for external names.
+    /// The error codes of the responses for external names.
     codes: Vec<u8>,
 }
 

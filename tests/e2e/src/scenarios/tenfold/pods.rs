@@ -5,7 +5,8 @@ use serde_json::{Value, json};
 
 use super::{Limit, Rejection, Tenant, config_map};
 
-/// Of the ConfigMap `a`. Linux passes no value of more than 128 KiB to a process.
+/// The size of the value in the ConfigMap `a`. Linux passes no value of more than 128 KiB to a
+/// process.
 const VALUE: usize = 100_000;
 const TOO_LARGE: &str = "would be larger than";
 

@@ -232,7 +232,8 @@ fn watches(tenant: &Tenant, count: usize) -> Result<Rejection> {
     Ok(runtime.block_on(all)?.into_iter().find_map(|response| response.err()).map(|code| code.to_string()))
 }
 
-/// By frames (RFC 9113, section 6), since a library heeds the server's limit.
+/// Opens HTTP/2 streams by writing raw frames (RFC 9113, section 6), since a library would obey the
+/// server's limit.
 fn http2_streams(tenant: &Tenant, count: usize) -> Result<Rejection> {
     const HEADERS: u8 = 1;
     const RST_STREAM: u8 = 3;

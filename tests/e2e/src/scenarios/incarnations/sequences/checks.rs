@@ -45,7 +45,7 @@ pub fn all(site: &Site, model: &Model, step: usize) -> Result<()> {
     nodes_follow(server, &working, step)
 }
 
-/// In the arguments of the containers on a machine, which is how they are found.
+/// Returns the marker in the arguments of a machine's containers, by which the test finds them.
 fn mark(machine: &Machine) -> String {
     format!("probe-{}-{}", std::process::id(), machine.name)
 }

@@ -21,7 +21,8 @@ struct Record {
     is_writing: bool,
     next: u64,
     acknowledged: BTreeSet<u64>,
-    /// Those that the cluster must have, and those that it must not have.
+    /// The writes that the cluster must have (`kept`), and the writes that it must not have
+    /// (`undone`).
     kept: BTreeSet<u64>,
     undone: BTreeSet<u64>,
     revision: u64,
@@ -71,7 +72,7 @@ fn write_next(record: &Mutex<Record>) {
 }
 
 impl Ledger {
-    /// In the network of the thread that calls. It pauses at first.
+    /// Starts the writer in the calling thread's network namespace. The writer is paused at first.
     pub fn start() -> Ledger {
         let ledger = Ledger(Arc::default());
         let record = Arc::downgrade(&ledger.0);

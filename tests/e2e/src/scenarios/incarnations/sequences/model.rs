@@ -21,7 +21,7 @@ pub enum Operation {
         backup: usize,
         onto: usize,
     },
-    /// Of a snapshot that this server has saved a few writes earlier.
+    /// Restores a snapshot that this server has saved a few writes earlier.
     RestoreSnapshot(usize),
     /// All other servers lose their power. A survivor that lags was stopped a few writes before that.
     Recover {
@@ -56,7 +56,7 @@ pub struct Machine {
     pub is_out: bool,
     /// A server that knows of a later incarnation than its own.
     pub is_superseded: bool,
-    /// Of the present store.
+    /// True if the machine is a voter of the current store.
     pub is_voter: bool,
     /// Its supervisor runs while it is on, so that it hears and tells of incarnations.
     is_listening: bool,
