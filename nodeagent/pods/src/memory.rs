@@ -113,6 +113,7 @@ pub const EVICTED: &str = "Evicted";
 pub const TERMINATED: &str = "Terminated";
 /// The status reason for a pod that had to make room for a critical pod.
 pub const PREEMPTING: &str = "Preempting";
+/// The status reason for a pod that arrived after the machine began to shut down.
 pub const NODE_SHUTDOWN: &str = "NodeShutdown";
 
 /// Why the agent itself ends a pod; becomes `status.reason` and `status.message`.

@@ -20,8 +20,8 @@ use crate::files;
 /// The version of `cluster.json`; a newer one is refused. An earlier release would run an encrypted node unencrypted.
 const FORMAT: u32 = 6;
 const WITNESS_FORMAT: u32 = 5;
-/// The format for every other machine except a witness, which an earlier release would take for a
-/// server.
+/// The format for an unencrypted trial or later incarnation. A witness does not use it, since an
+/// earlier release would take the witness for a server.
 const INCARNATION_FORMAT: u32 = 4;
 /// The format for a cluster that has never been restored or recovered. An earlier release would
 /// take any other cluster for the first incarnation.
