@@ -25,7 +25,7 @@ pub use snapshots::begin_incarnation;
 
 #[derive(Subcommand)]
 pub enum Action {
-    /// Who belongs to the store, and changes of that
+    /// List or change the members of the store
     Member(Nested<members::Action>),
     /// Backups: save a snapshot, show its status, or restore it into a new cluster
     Snapshot(Nested<Snapshot>),
